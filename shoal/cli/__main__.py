@@ -112,6 +112,7 @@ GROUPS = {
         Verb(
             "access", "shoal.cli.access.command", "manage users and remote access: add, ls, rm"
         ),
+        Verb("login", "shoal.cli.access.login", "save a cluster from an admin's login string"),
         Verb("token", "shoal.cli.access.tokens", "create, list and revoke credentials for CI"),
         Verb("alerts", "shoal.cli.alerts.command", "list, configure and silence alerts"),
         Verb(

@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -136,3 +137,18 @@ def check_removal(shell: Shell) -> None:
     assert f"kept volume {APP}_data" in shell.run(f"app rm {APP}", typed="yes\n")
     assert "not found" in shell.run(f"history {APP}", status=1)
     shell.cluster.docker("m1", "volume", "inspect", f"{APP}_data")
+
+
+@pytest.mark.release
+def test_renamed_folder_is_warned_of_and_a_copied_one_is_not(cluster: Cluster, tmp_path: Path):
+    shell = Shell(cluster, tmp_path)
+    shell.write()
+    shell.run("deploy")
+    original = shell.folder
+    try:
+        shell.folder = shutil.copytree(original, tmp_path / "journal")
+        assert "new app" not in shell.run("deploy --dry-run")
+        shutil.rmtree(original)
+        assert f"its folder {original} is gone" in shell.run("deploy", status=1, typed="n\n")
+    finally:
+        shell.run(f"rm {APP} --volumes --yes")

@@ -16,6 +16,7 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.api_views.app import app_status
+from manager.apps.api_views.other_apps import apps_with_only_settings, other_folders
 from manager.apps.api_views.rollout import rollout_status
 from manager.apps.commands.removal import AppRemover, removal_wait
 from manager.apps.history.versions import missing_app
@@ -35,6 +36,7 @@ from shoal.model.access.image_names import NameChanges
 from shoal.model.api.apps.deploys import (
     API_VERSION,
     ApiVersions,
+    AppStatus,
     DeployEvent,
     DeployRequest,
     Plan,
@@ -94,12 +96,23 @@ class AppHandlers:
         apps |= {review.own_name for review in view.all_keyed(ReviewApp)}
         if call.flag("all"):
             apps |= {version.app for version in view.all_keyed(AppVersion)}
-        return call.json(
-            [
-                app_status(view, app, operations.me)
-                async for app in paced(sorted(filter(caller_sees, apps)))
-            ]
-        )
+        listed = [
+            app_status(view, app, operations.me)
+            async for app in paced(sorted(filter(caller_sees, apps)))
+        ]
+        if call.flag("settings"):
+            names = apps_with_only_settings(view, operations.sealer)
+            listed += (
+                AppStatus(name=app, has_only_settings=True)
+                for app in names
+                if caller_sees(app) and app not in apps
+            )
+        return call.json(listed)
+
+    @handles(shoal_routes.APP_OTHER_FOLDERS)
+    async def other_folders(self, call: Call) -> web.StreamResponse:
+        view = (await self._backend.read(call)).memory
+        return call.json(other_folders(view, call.parts["app"]))
 
     @handles(shoal_routes.APP_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:

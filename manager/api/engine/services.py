@@ -9,6 +9,7 @@ from manager.api.engine.json_cache import JSONCache
 from manager.api.engine.wire.envelope import Json
 from manager.api.engine.wire.services import service_json
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.services.password_risks import password_risks
 from manager.apps.services.service_risks import service_risks
 from manager.apps.volumes import dockerenv_survey
 from manager.apps.volumes.volume_options import changed_volumes
@@ -106,7 +107,10 @@ class ServiceHandlers:
         ignored = await self._ignored_volume_options(spec)
         before, after = await self._versions.update(call.parts["id"], request)
         view = self._backend.operations.memory
-        risks = [risk.message for risk in service_risks(view, before, after)]
+        of_passwords = password_risks(
+            view, view, self._backend.operations.sealer, before, after
+        )
+        risks = [risk.message for risk in (*service_risks(view, before, after), *of_passwords)]
         notices = list(replication_notices(view, before.spec, after))
         if dockerenv_survey.adds_volumes(before.spec, after):
             survey = await dockerenv_survey.survey_users(view, [after], self._backend.ask_agent)

@@ -9,6 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.apps.commands import kept_settings
+from manager.apps.commands.kept_others import kept_others
 from manager.apps.commands.stop import Stop
 from manager.apps.history.git_deploys import removal_note
 from manager.apps.history.history_store import read_history
@@ -136,6 +137,7 @@ class AppRemover:
             kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
             volume_notes=volumes.anonymous,
             kept_reviews=tuple(review.own_name for review in reviews_of(view, app)),
+            kept_others=() if self._is_review else tuple(kept_others(view, app)),
             warnings=tuple(risk.message for risk in stop_risks(view, services)),
         )
 

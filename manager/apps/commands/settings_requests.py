@@ -11,15 +11,20 @@ from msgspec.structs import replace
 from manager.apps.api_views.running_values import running_values
 from manager.apps.api_views.settings import Reach, SettingsListing
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.files.admin_only_stand_ins import withheld_from_caller
-from manager.apps.history.settings import VARIABLE, SettingKey, read_settings
+from manager.apps.files.admin_only_stand_ins import withheld_from_caller, withheld_variables
+from manager.apps.history.settings import VARIABLE, Entry, SettingKey, present, read_settings
 from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.intents.settings import SettingsChanges, imported_variables
 from manager.operations.operations import Operations
 from manager.store.draft import Draft
 from manager.store.tables import tables_of
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import caller_apps, caller_is_limited, current_caller
+from shoal.common.engine_http.callers import (
+    caller_apps,
+    caller_is_limited,
+    caller_sees,
+    current_caller,
+)
 from shoal.model.access.privileges import refuse
 from shoal.model.api.apps.settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.apps.settings import (
@@ -28,13 +33,19 @@ from shoal.model.apps.settings import (
     withheld_error,
     withheld_value,
 )
-from shoal.model.apps.versions import short_name
-from shoal.model.errors import Conflict, InvalidArgument
-from shoal.model.formats.wording import first_names
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.errors import Conflict, InvalidArgument, NotFound, PermissionDenied
+from shoal.model.formats.wording import did_you_mean, first_names
 from shoal.model.git.reviews import SCOPE_SUFFIX
 
 _NAMED = 10
 _AUDITED = 50
+_MAY_POINT = (
+    "the copied values may point to production, such as the database, mail server or payment"
+    " account of {source}. Before you deploy {app}, check them with `shoal env ls --reveal"
+    " --app {app}`, and change them with `shoal env set KEY=VALUE --no-deploy --app {app}`"
+)
 
 
 class CheckedChange(Struct, frozen=True, kw_only=True):
@@ -66,6 +77,7 @@ class SettingsRequests:
         self._operations = operations
         self._view = operations.memory
         self._app = app
+        self._clock = clock
         self._changes = SettingsChanges(operations, app, current_caller(), clock.now())
 
     async def listing(self, change: StoreChange = lambda _: ()) -> SettingsListing:
@@ -104,6 +116,8 @@ class SettingsRequests:
 
     async def of_variables(self, request: VariablesChange) -> CheckedChange:
         await self._operations.barrier.wait()
+        if request.copy_from:
+            return await self._of_copy(request)
         stored = read_settings(self._view, self._operations.sealer, self._app).values
         withheld = (await withheld_from_caller(self._operations, self._app)).names
         stored = {name: value for name, value in stored.items() if name not in withheld}
@@ -117,6 +131,13 @@ class SettingsRequests:
                 " give its real value"
             )
         change = partial(self._changes.of_variables, request)
+        return await self._checked(request, change, skipped)
+
+    async def _checked(
+        self, request: VariablesChange, change: StoreChange, skipped: Sequence[str] = ()
+    ) -> CheckedChange:
+        stored = read_settings(self._view, self._operations.sealer, self._app).values
+        withheld = (await withheld_from_caller(self._operations, self._app)).names
         listing = await self.listing(change)
         names = (*request.set, *request.unset)
         reaches = await asyncio.to_thread(lambda: {n: listing.of_variable(n) for n in names})
@@ -143,6 +164,71 @@ class SettingsRequests:
             set_names=tuple(request.set),
             removed_names=request.unset,
         )
+
+    async def _of_copy(self, request: VariablesChange) -> CheckedChange:
+        app, source = self._app, request.copy_from
+        if request.set or request.unset or request.dotenv or request.services:
+            raise InvalidArgument("CopyFrom cannot be combined with other changes")
+        if not request.no_deploy:
+            raise InvalidArgument("CopyFrom needs NoDeploy: check the copied values first")
+        if source == app:
+            raise InvalidArgument(
+                f"{app} is both source and target: name the target with --app"
+            )
+        if not caller_sees(source):
+            raise PermissionDenied(
+                f"copying needs rights to both apps: ask an admin for {source}"
+            )
+        of_source = SettingsRequests(self._operations, self._clock, source)
+        entries, hidden, secrets = await of_source.copyable()
+        own = read_settings(self._view, self._operations.sealer, app).values
+        copies = {name: entry for name, entry in entries.items() if name not in own}
+        request = replace(request, set={name: entry.value for name, entry in copies.items()})
+        checked = await self._checked(request, partial(self._changes.of_copies, copies))
+        lists = {
+            f"Copied from {source}": copies.keys(),
+            f"Not copied, because {app} has its own value": entries.keys() - copies.keys(),
+            "Not copied, because they are withheld or fill a secret": hidden,
+            f"Secrets are not copied; use `shoal secret set NAME --app {app}` for": secrets,
+        }
+        notices = [
+            f"{text}: {', '.join(sorted(names))}" for text, names in lists.items() if names
+        ]
+        if copies:
+            await self._operations.writer.record("variable", "reveal", source, f"copy to {app}")
+            notices += warning_notices([_MAY_POINT.format(source=source, app=app)])
+        return replace(checked, notices=tuple(notices))
+
+    async def copyable(self) -> tuple[dict[str, Entry], set[str], set[str]]:
+        """Return the variables that may be copied, and the names of the others and of secrets.
+
+        An admin copies no withheld variable either: the other app's deployers could read it.
+        """
+        listing = await self.listing()
+        entries, secrets = (
+            present(listing.settings.variables),
+            set(listing.settings.secret_names),
+        )
+        if not entries:
+            hint = self._similar_app()
+            raise NotFound(
+                f"app {self._app} has no stored variables to copy"
+                + (f": {hint}" if hint else "")
+            )
+        withheld = (await withheld_variables(self._operations, self._view, self._app)).names
+        hidden = await asyncio.to_thread(
+            lambda: {n for n in entries if n in withheld or listing.of_variable(n).secrets}
+        )
+        return {n: entry for n, entry in entries.items() if n not in hidden}, hidden, secrets
+
+    def _similar_app(self) -> str:
+        """Suggest a deployed app, if this one has no services."""
+        apps = {app_of(service.spec.labels) for service in self._view.services()} - {""}
+        if self._app in apps or self._app.endswith(SCOPE_SUFFIX):
+            return ""
+        # A name such as shop-staging is no mistake for shop.
+        others = (a for a in apps if caller_sees(a) and not self._app.startswith(f"{a}-"))
+        return did_you_mean(self._app, sorted(others))
 
     async def of_secrets(self, request: SecretsChange) -> CheckedChange:
         change = partial(self._changes.of_secrets, request)
@@ -211,6 +297,8 @@ class SettingsRequests:
 
     def _reach_notices(self, reaches: Mapping[str, Reach], advice: str) -> Iterator[str]:
         if not self._view.services_of_app(self._app):
+            if reaches and (hint := self._similar_app()):
+                yield f"no app {self._app} is deployed: {hint}"
             return
         groups = defaultdict[str, list[str]](list)
         for name, reach in reaches.items():

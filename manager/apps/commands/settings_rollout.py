@@ -16,7 +16,7 @@ from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
-from shoal.model.api.apps.settings import SettingsChange
+from shoal.model.api.apps.settings import SecretsChange, SettingsChange, VariablesChange
 from shoal.model.changes import Change, Group
 from shoal.model.git.reviews import SCOPE_SUFFIX
 from shoal.model.stored_causes import Why, parse_cause
@@ -108,18 +108,28 @@ class SettingsRollout:
 
     def _verdict_without_rollout(self) -> Verdict:
         status = app_status(self._view, self._app, self._operations.me)
+        is_removal = _only_removes(self._options)
+        done = "Removed from" if is_removal else "Stored for"
         if self._app.endswith(SCOPE_SUFFIX):
             app = self._app.removesuffix(SCOPE_SUFFIX)
-            summary = f"Stored for the review apps of {app}; each gets it with its next deploy"
+            summary = f"{done} the review apps of {app}; the next deploy of each applies it"
+        elif not status.services and is_removal:
+            summary = f"{done} {self._app}, which is not deployed"
         elif not status.services:
-            summary = f"Stored for {self._app}; its first deploy applies it"
+            summary = f"{done} {self._app}; its first deploy applies it"
         elif self._options.no_deploy:
-            summary = f"Stored for {self._app}; `shoal env apply` or a deploy applies it"
+            summary = f"{done} {self._app}; `shoal env apply` or a deploy applies it"
         else:
-            summary = f"Stored for {self._app}; no service has to restart"
+            summary = f"{done} {self._app}; no service has to restart"
         if not self._is_changed:
             summary = f"No changes: the settings of {self._app} are as they were"
         return Verdict(succeeded=True, changed=self._is_changed, summary=summary, status=status)
+
+
+def _only_removes(change: SettingsChange) -> bool:
+    if isinstance(change, VariablesChange):
+        return bool(change.unset) and not (change.set or change.dotenv)
+    return isinstance(change, SecretsChange) and bool(change.remove) and not change.set
 
 
 async def _without_verdict(rollout: Follower, send: Send) -> Verdict:

@@ -82,6 +82,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         upgrade_data: PostgreSQL's files are converted for an image of a newer major version.
         resolved_tags: services whose image tag was just resolved to a digest.
         previous_origin: the project that the app was last deployed from.
+        moved_from: the apps with the same Compose files, whose folders the client lacks.
     """
 
     sources: Mapping[str, ServiceSource] = field(default_factory=dict)
@@ -98,6 +99,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     resolved_tags: frozenset[str] = frozenset()
     origin: ProjectOrigin | None = None
     previous_origin: ProjectOrigin | None = None
+    moved_from: frozenset[str] = frozenset()
     commit: Commit | None = None
     binds: ConvertedBinds = ConvertedBinds()
 

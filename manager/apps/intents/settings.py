@@ -107,6 +107,28 @@ class SettingsChanges:
         entries = self._changed(
             view, "variable", before.variables, change.set, change.unset, change.services
         )
+        return self._with_variables(view, before, entries)
+
+    def of_copies(self, copies: Mapping[str, Entry], view: View) -> list[Change]:
+        """Store another app's variables. A deployer's value keeps a deployer's rights."""
+        before = read_settings(view, self._sealer, self._app)
+        values = {name: e.value for name, e in copies.items() if name not in before.values}
+        entries = self._changed(view, "variable", before.variables, values, (), ())
+        for name in values:
+            source = copies[name]
+            entries[name] = replace(entries[name], services=source.services)
+            if self._stamp.by_admin and not source.by_admin:
+                entries[name] = replace(
+                    entries[name],
+                    by_admin=False,
+                    by_app_user=source.by_app_user,
+                    updated_by=source.updated_by,
+                )
+        return self._with_variables(view, before, entries)
+
+    def _with_variables(
+        self, view: View, before: Settings, entries: dict[str, Entry]
+    ) -> list[Change]:
         after = replace(before, variables=entries)
         size = sum(len(name) + len(value.encode()) for name, value in after.values.items())
         if size > MAX_TOTAL_BYTES:

@@ -40,6 +40,7 @@ from manager.apps.plan.checkout_risks import checkout_risks
 from manager.apps.plan.container_data import with_container_data
 from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.databases.guard import guarded
+from manager.apps.plan.databases.passwords import with_password_risks
 from manager.apps.plan.databases.survey import survey_databases
 from manager.apps.plan.databases.upgrades import with_upgrades
 from manager.apps.plan.dockerenv import with_dockerenv
@@ -161,6 +162,7 @@ class Pipeline:
         found = await survey_databases(view, target, plan, operations, ask)
         target, plan = with_upgrades(view, target, plan, found, now, operations.ids)
         plan = guarded(view, plan, target.intent, found)
+        plan = with_password_risks(view, operations.sealer, target.intent, plan)
         if not isinstance(intent, Scale):
             plan = await with_order(view, target, plan, ask, now, operations.ids)
             plan = await with_canaries(view, target, plan, operations, ask, now)

@@ -9,12 +9,14 @@ import msgspec
 from manager.apps.files.variable_references import ValueMasks
 from manager.apps.plan.dry_run import service_forecast
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.password_risks import password_risks
 from manager.apps.services.service_risks import service_risks
 from manager.apps.services.service_specs import named, resolved
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.state.view import View
+from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from shoal.model.api.apps.services import Preview
 from shoal.model.api.problems import Request
@@ -59,6 +61,7 @@ def preview(
     now: datetime,
     ids: IdSource,
     masks: ValueMasks,
+    sealer: Sealer,
 ) -> Preview:
     """Validate and simulate the spec on a copy of the cluster state."""
     try:
@@ -81,7 +84,10 @@ def preview(
         notices=tuple(_login_notices(before, after.spec)),
         requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),
         verify=Request(path=SERVICE_VERIFY.path(id=before.id)),
-        risks=tuple(service_risks(today, before, after.spec)),
+        risks=(
+            *service_risks(today, before, after.spec),
+            *password_risks(today, today, sealer, before, after.spec),
+        ),
     )
 
 

@@ -2,10 +2,13 @@
 
 from collections.abc import Iterator, Sequence
 
+from manager.apps.history.source_history import app_files
 from manager.apps.intents.kinds import Deploy
 from manager.apps.services.service_risks import adopted_paths
 from manager.state.view import View, adopted_volumes, is_review_app
+from manager.store.encryption import Sealer
 from shoal.common.engine_http.callers import caller_sees
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.risks import RiskKind, RiskyChange
@@ -33,26 +36,53 @@ def rename_risks(
         or any(REVIEW_LABEL in s.labels for s in specs)
     ):
         return
+    # The checkout of every deploy from git is gone after its job.
+    moved_from = frozenset() if deploy.is_from_git else deploy.moved_from
     found = [
-        (old, volumes)
+        (old, record.origin, volumes)
         for record in sorted(view.all_keyed(AppOrigin), key=lambda record: record.created_at)
-        if record.origin.is_same_project(origin)
         if caller_sees(old := record.id.partition("/")[2]) and not is_review_app(view, old)
+        if record.origin.is_same_project(origin) or old in moved_from
         if (volumes := _left_behind(view, old, app, specs))
     ]
-    for old, volumes in found[:_APPS_SHOWN]:
+    for old, old_origin, volumes in found[:_APPS_SHOWN]:
         names = f"volume{'s' * (len(volumes) > 1)} {first_names(volumes, _VOLUMES_SHOWN)}"
+        if origin.is_same_project(old_origin):
+            cause = f"this project is already deployed as app {old}"
+            purpose = f"For a staging copy, go on: {old} keeps running. "
+        else:
+            cause = (
+                f"app {old} has the same Compose file, and its folder {old_origin.directory} is"
+                " gone, so it may have been renamed"
+            )
+            purpose = ""
         yield RiskyChange(
             kind=RiskKind.APP_RENAMED,
             service="",
             message=(
-                f"this project is already deployed as app {old}. {app} is a new app: it starts"
-                f" without the data in {names}, and without the variables and secrets of {old}."
-                f" To update {old} instead, deploy with --name {old}. To take the data along,"
-                f" {_way_to_copy(view, old, app)}. Until then, do not remove {old} with"
-                " --volumes"
+                f"{cause}. {app} is a new app: it starts without the data in {names}, and"
+                f" without the variables and secrets of {old}. To update {old} instead, deploy"
+                f" with --name {old}. {purpose}`shoal env copy --from {old} --app {app}`"
+                " copies the variables. To copy the data after this deploy,"
+                f" {_way_to_copy(view, old, app)}. What"
+                f" {old} writes after that backup is not copied. Do not remove {old} with"
+                " --volumes while you need its data"
             ),
         )
+
+
+def apps_moved_from(view: View, sealer: Sealer, request: DeployRequest) -> frozenset[str]:
+    """Return the apps with a deploy's Compose files, whose folders its client does not have."""
+    if request.written is None or not request.missing_folders:
+        return frozenset()
+    missing, texts = set(request.missing_folders), sorted(request.written.texts.values())
+    return frozenset(
+        app
+        for record in view.all_keyed(AppOrigin)
+        if record.origin.directory in missing
+        if (files := app_files(view, sealer, app := record.id.partition("/")[2])) is not None
+        if sorted(files.texts.values()) == texts
+    )
 
 
 def _left_behind(view: View, old: str, app: str, specs: Sequence[ServiceSpec]) -> list[str]:
@@ -75,15 +105,13 @@ def _volumes(view: View, service: Service) -> Iterator[str]:
 
 
 def _way_to_copy(view: View, old: str, app: str) -> str:
-    stop = f"run `shoal app stop --app {old}` after this deploy, then"
+    """Return commands that leave `old` running."""
     schedule = view.keyed(VolumeSchedule, SCHEDULED)
     if schedule is not None and (not schedule.apps or {old, app} <= {*schedule.apps}):
         restore = app_command("restore", old, ("--into", app))
-        return (
-            f"{stop} `{app_command('backup', old)}` and `{restore}`, which replaces the data of"
-            f" {app}"
-        )
+        backup = app_command("backup", old)
+        return f"run `{backup}` and `{restore}`, which replaces the data of {app}"
     return (
-        f"{stop} as an admin for each volume `shoal volume backup OLD_VOLUME FILE` and `shoal"
-        f" volume restore NEW_VOLUME FILE --force`, which replaces the data of {app}"
+        "an admin runs `shoal volume backup OLD_VOLUME FILE` and `shoal volume restore"
+        f" NEW_VOLUME FILE --force` for each volume, which replaces the data of {app}"
     )

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryFile
 
+from cryptography import x509
 from yarl import URL
 
 from shoal.cli.access import oidc
@@ -18,6 +19,7 @@ from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.model.access import api
+from shoal.model.access.token_format import Token, format_token
 from shoal.model.api.routes.shoal_routes import (
     ACCESS_STATUS,
     USER_ADD,
@@ -31,7 +33,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     parser.set_defaults(secret_kind="")
     commands = add_subcommands(parser)
-    add = add_command(commands, "add", "add a user, with a certificate or a password")
+    add = add_command(
+        commands, "add", "add a user, with a string for `shoal login` or a password"
+    )
     update = add_command(commands, "update", "change a user's role, apps or credentials")
     for command in (add, update):
         _add_user_arguments(command)
@@ -79,7 +83,7 @@ def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--certificate",
         action="store_true",
-        help="issue a client certificate (default for `add` without --password)",
+        help="issue a login string and its certificate (default for `add` without --password)",
     )
     add(
         "--days",
@@ -150,10 +154,41 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
         files = {"ca": user.ca.encode(), "cert": user.certificate.encode(), "key": key}
         fields = [f"host={URL.build(scheme='tcp', host=host, port=user.port)}"]
         fields += [f"{n}={_write(directory / f'{n}.pem', data)}" for n, data in files.items()]
-        print(f"Give the user the files in {directory}, and this command:", file=sys.stderr)
+        _hand_over(_login_string(user, key, arguments.address), user.name, directory)
+        print(
+            f"For `docker`, give them the .pem files in {directory}, and this command:",
+            file=sys.stderr,
+        )
         context = f"shoal-{user.name.replace('@', '-')}"
         print(f"docker context create {context} --docker {shlex.quote(','.join(fields))}")
     return 0
+
+
+def _login_string(user: api.AddedUser, key: bytes, address: str) -> str:
+    certificate = x509.load_pem_x509_certificate(user.certificate.encode())
+    addresses = (address.strip().strip("[]"), *user.addresses)
+    token = Token(
+        name=user.name,
+        addresses=tuple(dict.fromkeys(filter(None, addresses))),
+        port=user.port,
+        expires=certificate.not_valid_after_utc,
+        ca=user.ca,
+        certificate=user.certificate,
+        key=key.decode(),
+    )
+    return format_token(token)
+
+
+def _hand_over(login_string: str, name: str, directory: Path) -> None:
+    """Write the string to a file. Show it only on a terminal, so that no script logs it."""
+    file = _write(directory / "login.txt", f"{login_string}\n".encode())
+    print(
+        f"Send {name} the login string in {file}, as you would a password.\n"
+        "They run `shoal login` and paste it.",
+        file=sys.stderr,
+    )
+    if sys.stdout.isatty() and sys.stderr.isatty() and not os.environ.get("CI"):
+        print(f"\n{login_string}\n", file=sys.stderr)
 
 
 def _prepare(directory: Path) -> None:

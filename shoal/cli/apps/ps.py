@@ -1,11 +1,13 @@
 """`shoal ps`: all apps, or the services and tasks of one."""
 
 import argparse
+import sys
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.listings import print_apps, print_services, with_lag
+from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import (
     find_target,
@@ -49,13 +51,18 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
-    apps = await client.get(
-        APP_LIST.path(), list[AppStatus], query={"all": str(int(arguments.all))}
-    )
+    query = {"all": str(int(arguments.all)), "settings": str(int(not arguments.json))}
+    apps = await client.get(APP_LIST.path(), list[AppStatus], query=query)
     if arguments.json:
         print_json(apps)
     else:
-        print_apps(apps, _states)
+        print_apps([app for app in apps if not app.has_only_settings], _states)
+    if names := [app.name for app in apps if app.has_only_settings]:
+        sys.stdout.flush()
+        say(
+            f"Not deployed, but with stored variables or secrets: {', '.join(names)}."
+            " `shoal env ls --app APP` and `shoal secret ls --app APP` list them."
+        )
     return 0
 
 

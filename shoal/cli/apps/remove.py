@@ -128,6 +128,10 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
         yield f"- {remove} its history of {counted(removal.versions, 'version')}"
     for volume in removal.volumes:
         yield f"- {remove} volume {volume} with its data"
+    yield from _kept(removal, keep)
+
+
+def _kept(removal: AppRemoval, keep: str) -> Iterator[str]:
     if removal.source_note:
         yield f"- {keep} {removal.source_note}"
     for item in removal.kept_objects:
@@ -137,6 +141,8 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
         yield f"- {keep} volume {volume} with its data" + (f": {note}" if note else "")
     for item in removal.kept_settings:
         yield f"- {keep} {item}, which its data may need"
+    for item in removal.kept_others:
+        yield f"- {keep} {item}"
     for app in removal.kept_reviews:
         yield (
             f"- {keep} review app {app} until it expires, or until `shoal app rm {app}`"

@@ -164,10 +164,12 @@ async def connect_as_asked(
             yield client
 
     target = select(arguments, uses_default=uses_default)
+    cluster: SavedCluster | None
     if isinstance(target, SavedCluster):
         cluster, connection = target, connect_to_manager(target, connect_to, avoid)
     else:
-        cluster, connection = None, connect_to(target)
+        cluster = target.saved if isinstance(target, TokenEndpoint) else None
+        connection = connect_to(target)
     async with connection as client:
         await name_cluster(client, arguments, cluster)
         yield client

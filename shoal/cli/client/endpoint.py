@@ -11,9 +11,16 @@ from msgspec.structs import replace
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.docker_config import DockerConfig
-from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters
+from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, read_login_string
 from shoal.common.host.tcp_hosts import DEFAULT_PORT
-from shoal.model.access.token_format import TOKEN_VARIABLE, Token, parse_token
+from shoal.model.access.token_format import (
+    IN_VARIABLE,
+    PASTED,
+    TOKEN_VARIABLE,
+    Token,
+    TokenSource,
+    parse_token,
+)
 from shoal.model.errors import InvalidArgument
 
 _FORMS = "unix:///PATH, ssh://[USER@]HOST[:PORT][/SOCKET] or tcp://HOST[:PORT]"
@@ -55,11 +62,14 @@ class TlsEndpoint(Struct, frozen=True, kw_only=True):
 
 
 class TokenEndpoint(Struct, frozen=True, kw_only=True):
-    """The managers of `SHOAL_TOKEN`; the first of `addresses` that accepts it is used."""
+    """The managers of a token or a login; the first of `addresses` that accepts it is used."""
 
     url: str
     token: Token
     addresses: tuple[tuple[str, int], ...]
+    source: TokenSource = IN_VARIABLE
+    saved: SavedCluster | None = None
+    """The entry that `shoal login` has made for it."""
 
 
 HostEndpoint = UnixEndpoint | SshEndpoint | TlsEndpoint
@@ -78,13 +88,24 @@ def find_token(url: str, context: str, environment: Mapping[str, str]) -> TokenE
     if isinstance(named, UnixEndpoint | SshEndpoint):
         return None
     token = parse_token(environment[TOKEN_VARIABLE])
-    addresses = tuple((host, token.port) for host in token.addresses)
+    endpoint = token_endpoint(token, IN_VARIABLE, f"the cluster of {TOKEN_VARIABLE}")
     if isinstance(named, TlsEndpoint):
         has_port = url.strip().rstrip("/").endswith(f":{named.port}")
-        addresses = ((named.host, named.port if has_port else token.port),)
-    return TokenEndpoint(
-        url=f"the cluster of {TOKEN_VARIABLE}", token=token, addresses=addresses
-    )
+        address = named.host, named.port if has_port else token.port
+        return replace(endpoint, addresses=(address,))
+    return endpoint
+
+
+def token_endpoint(token: Token, source: TokenSource, url: str) -> TokenEndpoint:
+    addresses = tuple((host, token.port) for host in token.addresses)
+    return TokenEndpoint(url=url, token=token, addresses=addresses, source=source)
+
+
+def login_endpoint(cluster: SavedCluster, environment: Mapping[str, str]) -> TokenEndpoint:
+    """Return the endpoint of a cluster that `shoal login` has saved."""
+    source = PASTED._replace(place=f"the saved login to {cluster.name}")
+    token = parse_token(read_login_string(cluster, environment), source)
+    return replace(token_endpoint(token, source, f"the cluster {cluster.name}"), saved=cluster)
 
 
 def find_default_cluster(

@@ -16,7 +16,8 @@ async def check_not_revoked(client: Client, endpoint: Endpoint, failure: Unavail
         return
     subject = "Your client certificate"
     if isinstance(endpoint, TokenEndpoint):
-        subject = f"The token {endpoint.token.name}"
+        kind = "token" if endpoint.saved is None else "login of"
+        subject = f"The {kind} {endpoint.token.name}"
     try:
         async with asyncio.timeout(_ANSWER_SECONDS):
             await client.send("GET", API_VERSIONS.path())

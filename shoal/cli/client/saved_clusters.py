@@ -1,9 +1,11 @@
 """The clusters that this user has created or connected to, and which one is the default.
 
 They are in `~/.config/shoal/clusters.json`, which holds no secret and which `docker` ignores.
+The strings of `shoal login` are in private files in `logins` beside it.
 """
 
 import fcntl
+import hashlib
 import os
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -27,6 +29,19 @@ class SavedNode(Struct, kw_only=True):
     is_manager: bool = False
 
 
+class SavedLogin(Struct, kw_only=True):
+    """A user of `shoal login`. `cluster_id` is the `key` of the cluster's `ClusterIdentity`."""
+
+    user: str
+    cluster_id: str
+    managers: list[str]
+
+    @property
+    def entry_id(self) -> str:
+        """Unlike the cluster's own ID, so that no command takes the entry for one with SSH."""
+        return f"{self.user}@{self.cluster_id}"
+
+
 class SavedCluster(Struct, kw_only=True):
     """A cluster as it was last seen. Commands try its managers in the order of `nodes`.
 
@@ -37,6 +52,8 @@ class SavedCluster(Struct, kw_only=True):
         replacements: the IDs of nodes that `node add --replace` has finished.
         learned: the managers that are not in `nodes`, at the addresses that the cluster gave.
         stamp: what the cluster said about its nodes when `learned` was last brought up to date.
+        login: set if it is reached with a login string. Then it has no nodes, and `id` is the
+            login's `entry_id`.
     """
 
     name: str
@@ -47,6 +64,7 @@ class SavedCluster(Struct, kw_only=True):
     replacements: list[str] = []
     learned: list[SavedNode] = []
     stamp: str = ""
+    login: SavedLogin | None = None
 
     @property
     def candidates(self) -> list[SavedNode]:
@@ -56,6 +74,8 @@ class SavedCluster(Struct, kw_only=True):
 
     @property
     def manager_urls(self) -> list[str]:
+        if self.login is not None:
+            return self.login.managers
         return [node.url for node in self.candidates if node.is_manager]
 
     def node(self, node_id: str) -> SavedNode | None:
@@ -113,6 +133,11 @@ class SavedClusters(Struct, kw_only=True):
     def of_cluster_id(self, cluster_id: str) -> SavedCluster | None:
         return next((c for c in self.clusters if cluster_id and c.id == cluster_id), None)
 
+    def reaching(self, cluster_id: str) -> SavedCluster | None:
+        """Return a cluster's entry with SSH, or else one with a login."""
+        logins = (c for c in self.clusters if c.login and c.login.cluster_id == cluster_id)
+        return self.of_cluster_id(cluster_id) or next(logins, None)
+
     def free_name(self, wanted: str) -> str:
         """Return `wanted`, with a number if a cluster has that name."""
         names = (wanted, *(f"{wanted}-{n}" for n in range(2, len(self.clusters) + 2)))
@@ -123,6 +148,29 @@ def clusters_file(environment: Mapping[str, str]) -> Path:
     base = environment.get("XDG_CONFIG_HOME", "")
     home = environment.get("HOME") or os.path.expanduser("~")
     return Path(base if base.startswith("/") else f"{home}/.config", "shoal", "clusters.json")
+
+
+def login_file(cluster: SavedCluster, environment: Mapping[str, str]) -> Path:
+    name = hashlib.sha256(cluster.id.encode()).hexdigest()[:32]
+    return clusters_file(environment).with_name("logins") / name
+
+
+def save_login_string(cluster: SavedCluster, text: str, environment: Mapping[str, str]) -> None:
+    """Write the string for this user alone. Call it inside `edit_clusters`."""
+    file = login_file(cluster, environment)
+    file.parent.mkdir(mode=0o700, exist_ok=True)
+    replace_file(file, f"{text}\n".encode())
+
+
+def read_login_string(cluster: SavedCluster, environment: Mapping[str, str]) -> str:
+    file = login_file(cluster, environment)
+    try:
+        return decode_text(file.read_bytes(), str(file))
+    except OSError as error:
+        raise FailedPrecondition(
+            f"cannot read the login to {cluster.name} in {file}: {error.strerror}. Run `shoal"
+            f" login` again, or `shoal cluster forget {cluster.name}`"
+        ) from error
 
 
 @contextmanager

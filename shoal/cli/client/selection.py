@@ -6,7 +6,13 @@ import sys
 from contextlib import suppress
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.endpoint import Endpoint, find_default_cluster, find_endpoint, find_token
+from shoal.cli.client.endpoint import (
+    Endpoint,
+    find_default_cluster,
+    find_endpoint,
+    find_token,
+    login_endpoint,
+)
 from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters
 from shoal.common.error_text import printable
@@ -55,11 +61,14 @@ def select(
     """Return where a command goes. Without `uses_default`, only a flag selects a cluster."""
     flags = vars(arguments)
     named = flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
-    if (uses_default or "cluster_flag" in flags) and (cluster := named_cluster(arguments)):
-        return cluster
-    if uses_default and (found := find_token(*named) or find_default_cluster(*named)):
-        return found
-    return find_endpoint(*named)
+    found: SavedCluster | Endpoint | None = None
+    if uses_default or "cluster_flag" in flags:
+        found = named_cluster(arguments)
+    if uses_default and found is None:
+        found = find_token(*named) or find_default_cluster(*named)
+    if isinstance(found, SavedCluster) and found.login is not None:
+        return login_endpoint(found, os.environ)
+    return found or find_endpoint(*named)
 
 
 async def name_cluster(
@@ -100,5 +109,5 @@ async def state_if_told(client: Client) -> SwarmState:
 
 def _cluster_of(saved: SavedClusters, state: SwarmState) -> SavedCluster | None:
     if state.cluster.id:
-        return saved.of_cluster_id(state.cluster.key)
+        return saved.reaching(state.cluster.key)
     return next((cluster for cluster in saved.clusters if cluster.node(state.node_id)), None)

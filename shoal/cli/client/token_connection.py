@@ -1,4 +1,4 @@
-"""Connects with `SHOAL_TOKEN` to the first of its managers that accepts it."""
+"""Connects with `SHOAL_TOKEN` or a login to the first of its managers that accepts it."""
 
 import asyncio
 import ssl
@@ -14,7 +14,6 @@ from shoal.common.clock import SystemClock
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
 from shoal.common.error_text import printable
-from shoal.model.access.token_format import TOKEN_VARIABLE, Token
 from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.errors import ClusterError, InvalidArgument, Unauthenticated, Unavailable
 
@@ -22,18 +21,16 @@ _ANSWER_SECONDS = 30
 _HEAD_START_SECONDS = 2
 """How long a manager may be silent before the next one is tried too."""
 _WARNING_TIME = timedelta(days=14)
-_REPLACE = "an admin can create a new one with `shoal token create`"
 
 
 async def token_dialer(endpoint: TokenEndpoint, directory: Path) -> Dial:
     """Return a dial function for a manager with a quorum, or else for one that responds."""
-    token = endpoint.token
-    _check_expiry(token)
-    context = _context(token, directory)
+    _check_expiry(endpoint)
+    context = _context(endpoint, directory)
     search = _Search(context)
     found = await search.first_of(endpoint.addresses) or search.without_quorum
     if found is None:
-        raise _no_manager(token, search)
+        raise _no_manager(endpoint, search)
     for failure in search.failures:
         print(f"warning: {failure}; using {printable(found[0])}", file=sys.stderr)
     return partial(dial_tls, *found, context)
@@ -83,41 +80,47 @@ class _Search:
         self.failures.append(printable(f"{host} port {port}: {reason}"))
 
 
-def _check_expiry(token: Token) -> None:
+def _subject(endpoint: TokenEndpoint) -> str:
+    return endpoint.source.subject.format(name=printable(endpoint.token.name))
+
+
+def _check_expiry(endpoint: TokenEndpoint) -> None:
+    token, advice = endpoint.token, endpoint.source.if_invalid
     if token.expires is None:
         return
-    subject, now = f"the token {printable(token.name)} in {TOKEN_VARIABLE}", SystemClock().now()
+    subject, now = _subject(endpoint), SystemClock().now()
     when = f"{token.expires:%Y-%m-%d %H:%M} UTC"
     if token.expires <= now:
-        raise Unauthenticated(f"{subject} expired on {when}: {_REPLACE}")
+        raise Unauthenticated(f"{subject} expired on {when}: {advice}")
     if token.expires <= now + _WARNING_TIME:
-        print(f"warning: {subject} expires on {when}: {_REPLACE}", file=sys.stderr)
+        print(f"warning: {subject} expires on {when}: {advice}", file=sys.stderr)
 
 
-def _context(token: Token, directory: Path) -> ssl.SSLContext:
+def _context(endpoint: TokenEndpoint, directory: Path) -> ssl.SSLContext:
     """Trust only the token's CA. Python loads keys only from files; `directory` is private."""
     context, file = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), directory / "token.pem"
+    token = endpoint.token
     try:
         context.load_verify_locations(cadata=token.ca)
         file.write_text(f"{token.key}\n{token.certificate}")
         context.load_cert_chain(file)
     except (OSError, ValueError, TypeError) as error:
         raise InvalidArgument(
-            f"cannot load the certificate in {TOKEN_VARIABLE}: {error}"
+            f"cannot load the certificate in {endpoint.source.place}: {error}"
         ) from error
     finally:
         file.unlink(missing_ok=True)
     return context
 
 
-def _no_manager(token: Token, search: _Search) -> ClusterError:
-    subject = f"the token {printable(token.name)} in {TOKEN_VARIABLE}"
+def _no_manager(endpoint: TokenEndpoint, search: _Search) -> ClusterError:
+    subject = _subject(endpoint)
     if search.is_rejected:
-        return Unauthenticated(f"{subject} was revoked: {_REPLACE}")
+        return Unauthenticated(f"{subject} was revoked: {endpoint.source.if_invalid}")
     remedy = (
-        "The port must be open in the firewall. Managers close it when the last token is"
-        " revoked and the dashboard is off. If their addresses have changed, add -H"
-        " tcp://HOST[:PORT], or create a new token."
+        "The port must be open in the firewall. Managers close it when the last user or token"
+        " is revoked and the dashboard is off. If their addresses have changed,"
+        f" {endpoint.source.if_moved}."
     )
     problem = f"no manager is available for {subject}:"
     return Unavailable("\n  ".join([problem, *search.failures, remedy]))

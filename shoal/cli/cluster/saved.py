@@ -18,6 +18,7 @@ from shoal.cli.client.saved_clusters import (
     SavedClusters,
     SavedNode,
     edit_clusters,
+    login_file,
 )
 from shoal.cli.client.selection import CLUSTER_VARIABLE
 from shoal.cli.client.ssh_keys import add_key_argument, saved_key
@@ -27,6 +28,7 @@ from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.common.host.programs.etcd_known_bugs import find_version
 from shoal.common.linux.programs import run_program
+from shoal.model.access.token_format import TOKEN_VARIABLE
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from shoal.model.spec.cluster import NAME_LABEL
 
@@ -84,6 +86,12 @@ def name_for(saved: SavedClusters, wanted: str | None, hostname: str) -> str:
     return saved.free_name(name)
 
 
+def usual_name(info: HostInfo) -> str:
+    """Return the cluster's own name, or else the hostname of the manager that has answered."""
+    own_name = (info.swarm.cluster.spec.labels or {}).get(NAME_LABEL, "")
+    return own_name if _NAME.fullmatch(own_name) else info.name
+
+
 def announce_default(cluster: SavedCluster) -> None:
     """Say that the cluster is the default, what overrides that, and how to use `docker`."""
     print(f"`shoal` now uses {cluster.name} by default.", end="")
@@ -91,7 +99,7 @@ def announce_default(cluster: SavedCluster) -> None:
         print(" To use `docker` with it too:\n")
         _print_docker_commands(f"shoal-{cluster.name}", ssh_endpoint(url))
     print(flush=True)
-    _warn_of_variables()
+    warn_of_variables()
 
 
 def _print_docker_commands(context: str, manager: SshEndpoint) -> None:
@@ -113,8 +121,8 @@ def _print_docker_commands(context: str, manager: SshEndpoint) -> None:
         )
 
 
-def _warn_of_variables() -> None:
-    for name in (CLUSTER_VARIABLE, "DOCKER_HOST", "DOCKER_CONTEXT"):
+def warn_of_variables() -> None:
+    for name in (CLUSTER_VARIABLE, TOKEN_VARIABLE, "DOCKER_HOST", "DOCKER_CONTEXT"):
         if os.environ.get(name):
             print(
                 f"warning: {name} overrides the default cluster: run `unset {name}`",
@@ -151,7 +159,7 @@ def _list(arguments: argparse.Namespace) -> int:
     )
     print_table(("NAME", "DEFAULT", "MANAGERS"), rows)
     if saved.default_cluster:
-        _warn_of_variables()
+        warn_of_variables()
     return 0
 
 
@@ -172,7 +180,10 @@ def _forget(arguments: argparse.Namespace) -> int:
         if cluster is saved.default_cluster:
             saved.default = ""
         saved.clusters.remove(cluster)
+        login_file(cluster, os.environ).unlink(missing_ok=True)
     print(f"Forgot {printable(cluster.name)}. Its hosts were not changed.")
+    if cluster.login is not None:
+        print("Your login string is deleted here. It stays valid until an admin revokes it.")
     return 0
 
 
@@ -194,8 +205,7 @@ async def _connect(arguments: argparse.Namespace) -> int:
         ((cluster_id, nodes),) = managers.items()
         client, info = logins[0]
         own_name = (info.swarm.cluster.spec.labels or {}).get(NAME_LABEL, "")
-        usual = own_name if _NAME.fullmatch(own_name) else nodes[0].name
-        cluster = _save_as_default(cluster_id, nodes, arguments.name, usual)
+        cluster = _save_as_default(cluster_id, nodes, arguments.name, usual_name(info))
         await learn_nodes(client, cluster, info.swarm)
         if arguments.name and not own_name:
             await store_name(client, arguments.name)

@@ -75,6 +75,7 @@ shoal env set LOG_LEVEL=debug
 shoal env set SENTRY_DSN --service web
 shoal env set --review API_KEY=test
 shoal env import .env
+shoal env copy --from shop --app shop-staging
 shoal env ls --reveal
 shoal env unset LOG_LEVEL
 shoal env apply
@@ -152,6 +153,8 @@ shoal access ls
 shoal access rm bob
 shoal access ca
 shoal access oidc --issuer https://id.example.com --client-id shoal --admin ops
+shoal login
+shoal login --name production < login.txt
 shoal token create --app shop
 shoal token create --app shop --review
 shoal token ls

@@ -1,6 +1,18 @@
 """How prominent each command is in the help. One that is not named here is an everyday one."""
 
-NEXT = ("git", "cp", "forward", "open", "ingress", "dns", "access", "token", "audit", "import")
+NEXT = (
+    "git",
+    "cp",
+    "forward",
+    "open",
+    "ingress",
+    "dns",
+    "access",
+    "login",
+    "token",
+    "audit",
+    "import",
+)
 """`shoal help` names these in one line."""
 
 RARE = frozenset(

@@ -11,7 +11,7 @@ SYNONYMS = {
     "down": "app rm",
     "du": "df",
     "init": "cluster create",
-    "login": "cluster connect",
+    "logout": "cluster forget",
     "nodes": "node ls",
     "port-forward": "forward",
     "preview": "deploy --preview",

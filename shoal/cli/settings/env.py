@@ -1,13 +1,15 @@
-"""`shoal env`: sets, unsets, lists and imports an app's stored variables."""
+"""`shoal env`: sets, unsets, lists, imports and copies an app's stored variables."""
 
 import argparse
 from collections.abc import Sequence
 from contextlib import suppress
 
+from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.rollout import add_rollout_arguments
 from shoal.cli.client.api import Client
+from shoal.cli.client.version_check import require_release
 from shoal.cli.settings.changes import (
     add_app_command,
     add_change_arguments,
@@ -19,10 +21,13 @@ from shoal.cli.settings.changes import (
     services_text,
     settings_owner,
 )
+from shoal.cli.settings.listed_values import HEADINGS, HIDDEN, listed_values
 from shoal.cli.settings.value_input import input_name, read_input, read_value
-from shoal.cli.subcommands import set_action
+from shoal.cli.subcommands import Subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
+from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.settings import SettingsList, VariablesChange
 from shoal.model.api.routes.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import check_variable, check_variable_name
@@ -30,7 +35,6 @@ from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
 from shoal.model.formats.wording import ago, did_you_mean
 
-_HIDDEN = "********"
 _TO_SERVICE = "also put them into this service's environment, even if it does not name them"
 
 
@@ -56,7 +60,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--reveal", action="store_true", help="show values; with KEY, print only its value"
     )
     add_json_argument(listing)
-    importing = add_app_command(commands, "import", "store the variables of a .env file")
+    importing = add_app_command(
+        commands, "import", "store the variables of a .env file, or of `shoal env ls --reveal`"
+    )
     set_action(importing, send_change, prepare=_read_file)
     importing.add_argument(
         "file",
@@ -66,6 +72,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="- for standard input (default: .env)",
     )
     add_change_arguments(importing, _TO_SERVICE)
+    _add_copy_command(commands)
     applying = add_app_command(
         commands, "apply", "roll out pending variables and secrets", reviews=False
     )
@@ -73,6 +80,29 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     applying.set_defaults(change=VariablesChange(), service=[], no_deploy=False)
     add_canary_arguments(applying)
     add_rollout_arguments(applying)
+
+
+def _add_copy_command(commands: Subcommands) -> None:
+    copying = add_app_command(
+        commands, "copy", "store another app's variables; deploys nothing", reviews=False
+    )
+    set_action(copying, _copy)
+    copying.add_argument(
+        "--from",
+        dest="source",
+        required=True,
+        type=app_name,
+        metavar="APP",
+        help="the app to copy from; its secrets and withheld variables are left out",
+    )
+    copying.set_defaults(
+        service=[],
+        no_deploy=True,
+        timeout=0,
+        canary=CanaryOptions(),
+        yes=False,
+        progress="auto",
+    )
 
 
 def _read_assignments(arguments: argparse.Namespace) -> None:
@@ -119,7 +149,16 @@ def _read_file(arguments: argparse.Namespace) -> None:
     name = input_name(arguments.file)
     if not (text := decode_text(read_input(arguments.file), name)):
         raise InvalidArgument(f"{name} is empty: write lines of NAME=value")
-    arguments.change = VariablesChange(dotenv=text, dotenv_name=name)
+    if (values := listed_values(text, name)) is not None:
+        arguments.change = VariablesChange(set=values)
+    else:
+        arguments.change = VariablesChange(dotenv=text, dotenv_name=name)
+
+
+async def _copy(client: Client, arguments: argparse.Namespace) -> int:
+    await require_release(client, "0.7", "`shoal env copy`")
+    arguments.change = VariablesChange(copy_from=arguments.source)
+    return await send_change(client, arguments)
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
@@ -142,16 +181,20 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     else:
         now = SystemClock().now()
         print_table(
-            ("NAME", "VALUE", "SERVICES", "UPDATED"),
+            HEADINGS,
             (
                 (
                     variable.name,
-                    _HIDDEN if variable.value is None else variable.value,
+                    HIDDEN if variable.value is None else variable.value,
                     services_text(variable, is_review=arguments.review),
                     ago(variable.updated_at, now),
                 )
                 for variable in variables
             ),
         )
+        if names := [
+            one.name for one in variables if one.value != (one.value and printable(one.value))
+        ]:
+            say(f"The table does not show the exact value of {', '.join(names)}: add --json.")
         explain_failed(variables)
     return 0

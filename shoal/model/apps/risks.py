@@ -31,6 +31,7 @@ class RiskKind(StrEnum):
     APP_RENAMED = "app-renamed"
     IMAGE_CHANGED = "image-changed"
     DATABASE_VERSION = "database-version"
+    DATABASE_PASSWORD = "database-password"  # noqa: S105 - the kind's name
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"

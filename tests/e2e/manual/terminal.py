@@ -20,6 +20,8 @@ _ROWS, _COLUMNS = 200, 110
 _LONGEST_LINE = 600
 _TOKEN = re.compile(r"SWMTKN-[\w-]+")
 _EXAMPLE_TOKEN = "SWMTKN-1-3pu6hszjas19xyp7ghgosyx9k8atbfcr8p2is99znpy26u2lkl-1awxwuwd3z9j1z3p"
+_LOGIN = re.compile(r"shoal1_[\w-]{100,}(\n[\w-]+)*")
+_EXAMPLE_LOGIN = "shoal1_eNqNVMmSo0gM_ZUKX6cq..."
 _EXAMPLE_SUBNET = "192.0.2."
 # Each command has a shell of its own, which passes on its directory and its variables.
 _SCRIPT = """
@@ -59,6 +61,7 @@ class Terminal:
         status, output = self._run(
             ["nsenter", f"--net=/run/netns/{netns}", "bash", "-c", script]
         )
+        output = _LOGIN.sub(_EXAMPLE_LOGIN, output)
         for token in _TOKEN.findall(output):
             self.real_values[_EXAMPLE_TOKEN] = token
             output = output.replace(token, _EXAMPLE_TOKEN)

@@ -30,7 +30,8 @@ def _loaded(files: Mapping[str, str], shell, settings) -> Project:
 
 
 class SettingsApp:
-    def __init__(self, cluster: AppCluster) -> None:
+    def __init__(self, cluster: AppCluster, name: str = APP) -> None:
+        self.name = name
         self.cluster = cluster
         self.operations, self.clock = cluster.manager.operations, cluster.manager.clock
         self.deployer = Deployer(self.operations, self.clock, cluster.answer)
@@ -81,7 +82,7 @@ class SettingsApp:
         rollout = SettingsRollout(
             self.operations,
             self.deployer,
-            checked.intent(APP, SECRET if is_secret else VARIABLE),
+            checked.intent(self.name, SECRET if is_secret else VARIABLE),
             request,
         )
         await rollout.begin()
@@ -109,7 +110,7 @@ class SettingsApp:
         }
 
     def _requests(self) -> SettingsRequests:
-        return SettingsRequests(self.operations, self.clock, APP)
+        return SettingsRequests(self.operations, self.clock, self.name)
 
 
 def with_app(test):

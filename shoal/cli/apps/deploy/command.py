@@ -39,6 +39,7 @@ from shoal.cli.apps.deploy.request import (
     deploy_request,
     last_exposed_ports,
     services_to_deploy,
+    with_missing_folders,
     with_traefik_login,
 )
 from shoal.cli.apps.deploy.review_deploy import ReviewDeploy
@@ -71,7 +72,12 @@ from shoal.common.compose.file_reader import STDIN
 from shoal.common.masked_text import masking_errors
 from shoal.model.api.apps.deploys import DeployRequest, Plan, Verdict
 from shoal.model.api.apps.review_apps import ReviewRequest
-from shoal.model.api.routes.shoal_routes import APP_PLAN, INGRESS_STATUS, SETTINGS_REVEAL
+from shoal.model.api.routes.shoal_routes import (
+    APP_OTHER_FOLDERS,
+    APP_PLAN,
+    INGRESS_STATUS,
+    SETTINGS_REVEAL,
+)
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import IngressStatus
@@ -227,7 +233,11 @@ async def deploy_folder(
         review = await ReviewDeploy.begin(client, folder, request)
     app = review.existing_app if review else folder.name
     if not review:
-        client.read_ahead(SETTINGS_REVEAL.path(app=app), *reads_of_domains(app))
+        client.read_ahead(
+            SETTINGS_REVEAL.path(app=app),
+            *reads_of_domains(app),
+            APP_OTHER_FOLDERS.path(app=app),
+        )
     with ExitStack() as at_end:
         async with (
             noting_failure(client, app) if app and not options.dry_run else nullcontext()
@@ -310,6 +320,7 @@ async def _build_and_apply(
 ) -> Verdict:
     names = services_to_deploy(project, options)
     request = await deploy_request(project, options, say)
+    request = await with_missing_folders(rollout.client, project, request)
     await check_file_support(rollout.client, request, say)
     with open_display(f"Deploying {project.name}", options.progress) as display:
         rows = FileRows(display)
@@ -359,6 +370,7 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
         exposed = await last_exposed_ports(client, project)
         project = implied_project.with_published_ports(project, exposed)
     request = await deploy_request(project, options, say)
+    request = await with_missing_folders(client, project, request)
     await check_file_support(client, request, say)
     with open_display(f"Reading {project.name}", options.progress) as display:
         binds = await BindFiles(client, project, FileRows(display)).read(request)

@@ -67,9 +67,10 @@ async def check_cluster(
     folder = _folder_key(directory)
     target, saved = select(arguments), readable_clusters()
     is_on_a_host = isinstance(target, UnixEndpoint) and not saved.clusters
-    if is_on_a_host or isinstance(target, TokenEndpoint):  # there is no other cluster to mean
+    is_token = isinstance(target, TokenEndpoint) and target.saved is None
+    if is_on_a_host or is_token:  # there is no other cluster to mean
         return Visit(folder)
-    is_saved = isinstance(target, SavedCluster)
+    is_saved = isinstance(target, SavedCluster | TokenEndpoint)
     if isinstance(target, SavedCluster):
         key = target.id
     else:
@@ -78,7 +79,7 @@ async def check_cluster(
         return Visit(folder)
 
     def destination(key: str, otherwise: str) -> Destination:
-        cluster = saved.of_cluster_id(key)
+        cluster = saved.reaching(key)
         return Destination(key, cluster.name if cluster else otherwise)
 
     new, earlier = destination(key, client.url), _read().get(folder, [])
@@ -86,7 +87,7 @@ async def check_cluster(
     expected = earlier[-1:] if is_default else earlier
     if earlier and saved.clusters and all(old.key != key for old in expected):
         old = destination(earlier[-1].key, earlier[-1].name)
-        is_old_saved = saved.of_cluster_id(old.key) is not None
+        is_old_saved = saved.reaching(old.key) is not None
         warning = _warning(old, new, is_old_saved=is_old_saved)
         if is_saved and has_terminal() and not (arguments.yes or arguments.dry_run):
             await confirm([warning])

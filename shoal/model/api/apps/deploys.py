@@ -79,6 +79,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         backup_wait: the seconds to wait for that backup; 0 for the label or the default.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
+        missing_folders: those of `APP_OTHER_FOLDERS` that the client's machine does not have.
         confirmed: the risky changes that the user has accepted, by ID or message. Any other
             blocks the deploy. If this field is absent, risky changes are only warnings.
         binds: the local contents of each bind source in the project folder, by path.
@@ -109,6 +110,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     backup_wait: _WaitSeconds = 0
     timeout: int = 0
     origin: ProjectOrigin | None = None
+    missing_folders: tuple[str, ...] = ()
     confirmed: tuple[str, ...] | None = None
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     commit: Commit | None = None
@@ -265,6 +267,7 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
         behind: the services that lack a release or a value which others have, or whose update
             is paused half way. The app is then partly updated. Empty while a deploy runs.
         review: set for a review app.
+        has_only_settings: it has only variables or secrets; `?settings=1` lists such apps.
     """
 
     name: str
@@ -272,6 +275,7 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
     services: tuple[ServiceStatus, ...] = ()
     behind: tuple[str, ...] = ()
     review: ReviewStatus | None = None
+    has_only_settings: bool = False
 
 
 class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
@@ -292,6 +296,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
             the leader has not finished, as when a node is down.
         is_review: it is a review app, whose volumes always go with it.
         kept_reviews: the app's review apps, which stay.
+        kept_others: its images, tokens, grants and backups, each with the way to delete it.
         warnings: about tasks that may be importing or migrating data.
     """
 
@@ -308,6 +313,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     is_incomplete: bool = False
     is_review: bool = False
     kept_reviews: tuple[str, ...] = ()
+    kept_others: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
 

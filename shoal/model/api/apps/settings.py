@@ -80,12 +80,15 @@ class VariablesChange(SettingsChange, frozen=True, kw_only=True):
         services: these services get the variables of `set` and `dotenv` in their environment,
             whether or not they name them. With `unset`, they no longer get them that way, and
             the variables stay stored.
+        copy_from: store the variables of this app instead, and deploy nothing. Those that are
+            already set, are withheld or fill a secret are left out. It needs rights to both.
     """
 
     set: Mapping[str, str] = field(default_factory=dict)
     unset: tuple[str, ...] = ()
     dotenv: str = ""
     dotenv_name: str = ".env"
+    copy_from: str = ""
     services: tuple[str, ...] = ()
 
 

@@ -25,6 +25,8 @@ APP_LIST = Route("GET", "/shoal/v1/apps", VIEWER, stream=True, scope=Scope.HANDL
 """List apps."""
 APP_INSPECT = Route("GET", "/shoal/v1/apps/{app}", VIEWER, stream=True)
 """Inspect an app."""
+APP_OTHER_FOLDERS = Route("GET", "/shoal/v1/apps/{app}/other-folders", DEPLOYER)
+"""List the project folders that a new app's folder may have been renamed from."""
 APP_ROLLOUT = Route("GET", "/shoal/v1/apps/{app}/rollout", VIEWER)
 """Show the rollout."""
 APP_BINDS = Route("POST", "/shoal/v1/apps/{app}/binds", DEPLOYER, stream=True)

@@ -4,12 +4,18 @@ import asyncio
 
 import pytest
 
+from manager.apps.commands.kept_others import kept_others
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.orchestration.restarts.task_reaper import KEPT_STACKS
 from manager.state.keyed_kinds import PLAN_INPUTS, records_of
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.api import Role
+from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.access.records import AppUser
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.versions import AppVersion
-from shoal.model.changes import Delete
+from shoal.model.backups.app_definitions import DefinitionBackup
+from shoal.model.changes import Create, Delete
 from shoal.model.errors import NotFound
 from shoal.model.objects import KeyedObject
 from shoal.model.rollouts import AppRollout
@@ -113,3 +119,36 @@ async def test_progress_of_a_rollout_is_no_input_of_a_plan(shop: AppCluster) -> 
         await asyncio.sleep(45)
         assert shop.memory.keyed(AppRollout, "shop") != rollout
         assert records_of(shop.memory, PLAN_INPUTS, "shop") == inputs != []
+
+
+@simulated
+async def test_removal_names_the_images_tokens_and_backups_that_stay(shop: AppCluster) -> None:
+    await shop.deploy(SHOP)
+    holders = [
+        AppUser(
+            id=AppUser.id_for(name),
+            name=name,
+            role=Role.DEPLOYER,
+            apps=(app,),
+            is_token=is_token,
+        )
+        for name, app, is_token in (
+            ("ci", "shop", True),
+            ("ann", "shop", False),
+            ("bob", "blog", False),
+        )
+    ]
+    backup = DefinitionBackup(
+        id=DefinitionBackup.id_for("shop"), app="shop", saved_at=shop.manager.clock.now()
+    )
+    for record in (*holders, backup):
+        await shop.manager.write(Create(record))
+    images, tokens, users, backups = (await shop.remover.remove()).kept_others
+    assert images.startswith("image db")
+    assert tokens.startswith("token ci,")
+    assert users.startswith("the rights of user ann,")
+    assert "`shoal app backups --app shop`" in backups
+    assert len(shop.memory.all_keyed(AppUser)) == 3
+    await shop.deploy(SHOP)
+    with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role="deployer of shop")):
+        assert "ann" not in " ".join(kept_others(shop.memory, "shop"))

@@ -16,9 +16,11 @@ export async function callAsking(method: string, route: string, body?: unknown):
   }
 }
 
-/** Fails unless the user agrees to end the tasks that may be migrating data, if there are any. */
-export function confirmMigrations(risks: RiskyChange[]): void {
-  const warnings = risks.filter(({ Kind }) => Kind === "migration-ended").map(({ Message }) => `${Message}.`);
+const ASKED = ["migration-ended", "database-password"];
+
+/** Fails unless the user agrees to end a migration or to change a database's password, if there is one. */
+export function confirmRisks(risks: RiskyChange[]): void {
+  const warnings = risks.filter(({ Kind }) => ASKED.includes(Kind)).map(({ Message }) => `${Message}.`);
   if (warnings.length && !confirm(`${warnings.join("\n")}\nContinue?`))
     throw new Error("Cancelled. Nothing was changed.");
 }
@@ -26,5 +28,5 @@ export function confirmMigrations(risks: RiskyChange[]): void {
 /** The same before a change that ends all tasks of a service, as scaling it to 0 would. */
 export async function confirmEnd({ ID, App, Mode }: ServiceRow): Promise<void> {
   if (App && Mode === "replicated")
-    confirmMigrations(await get<RiskyChange[]>(path`/shoal/v1/services/${ID}/risks?replicas=0`));
+    confirmRisks(await get<RiskyChange[]>(path`/shoal/v1/services/${ID}/risks?replicas=0`));
 }

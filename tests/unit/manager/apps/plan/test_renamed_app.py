@@ -1,7 +1,9 @@
 """A project that is deployed under a new name."""
 
+from manager.apps.api_views.other_apps import other_folders
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Create
@@ -44,3 +46,31 @@ async def test_limited_user_learns_nothing_of_other_apps(shop: AppCluster) -> No
     for apps, count in (("shop", 0), ("old,shop", 1)):
         with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role=f"deployer of {apps}")):
             assert len(await shop.risks(database(), origin=HERE)) == count
+            assert other_folders(shop.memory, "shop") == ["/project"] * count
+
+
+@simulated
+async def test_advice_for_a_staging_copy_stops_nothing(shop: AppCluster) -> None:
+    await shop.deploy(database(), "old", origin=HERE)
+    advice = await shop.risks(database(), origin=HERE)
+    await shop.manager.write(Create(VolumeSchedule(id=VolumeSchedule.id_for(SCHEDULED))))
+    for risk in (*advice, *await shop.risks(database(), origin=HERE)):
+        assert "staging copy" in risk
+        assert "shoal env copy --from old --app shop" in risk
+        assert "stop" not in risk
+
+
+@simulated
+async def test_renamed_folder_is_risky_if_it_is_gone_and_has_the_same_file(shop: AppCluster):
+    def folder(directory: str, text: str = "services: {}") -> dict[str, object]:
+        texts = {"compose.yaml": text}
+        written = WrittenProject(directory=directory, merged=tuple(texts), texts=texts)
+        return {"origin": ProjectOrigin(directory=directory), "written": written}
+
+    await shop.deploy(database(), "old", **folder("/old"))
+    assert other_folders(shop.memory, "old") == []
+    (risk,) = await shop.risks(database(), **folder("/shop"), missing_folders=("/old",))
+    assert "its folder /old is gone" in risk
+    assert "volume old_data" in risk
+    assert not await shop.risks(database(), **folder("/shop"), missing_folders=("/other",))
+    assert not await shop.risks(database(), **folder("/shop", "#"), missing_folders=("/old",))

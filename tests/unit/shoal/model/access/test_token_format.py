@@ -31,6 +31,9 @@ def test_token_is_one_word_that_ci_systems_can_mask() -> None:
         f"{TEXT[:40]}\n  {TEXT[40:]}",
         f'\ufeff"{TEXT}"',
         f"SHOAL_TOKEN='{TEXT}'",
+        f'export LOGIN="{TEXT}"\r\n',
+        f"\u201c{TEXT[:40]}\u200b{TEXT[40:]}\u201d",
+        f"{TEXT}==",
         f"\xa0{TEXT}\u200b",
     ],
 )

@@ -14,6 +14,7 @@ export interface AppRemoval {
   IsIncomplete?: boolean;
   IsReview?: boolean;
   KeptReviews?: string[];
+  KeptOthers?: string[];
   Warnings?: string[];
 }
 
@@ -53,6 +54,7 @@ export interface AppStatus {
   Services?: ServiceStatus[];
   Behind?: string[];
   Review?: ReviewStatus | null;
+  HasOnlySettings?: boolean;
 }
 
 export interface ServiceStatus {

@@ -45,5 +45,6 @@ export interface VariablesChange {
   Unset?: string[];
   Dotenv?: string;
   DotenvName?: string;
+  CopyFrom?: string;
   Services?: string[];
 }

@@ -67,6 +67,7 @@ function Effects({ name }: { name: string }) {
         Objects = [],
         Versions = 0,
         KeptObjects = [],
+        KeptOthers = [],
         KeptSettings = [],
         KeptVolumes = [],
         VolumeNotes = {},
@@ -91,6 +92,11 @@ function Effects({ name }: { name: string }) {
             <li>{plural(Versions, "version")}</li>
           </ul>
           {SourceNote && <p class="muted">Kept: {withCode(SourceNote)}.</p>}
+          {KeptOthers.map((item) => (
+            <p key={item} class="muted">
+              Kept: {withCode(item)}.
+            </p>
+          ))}
           {KeptObjects.length > 0 && (
             <p class="muted">Kept, because others use them: {KeptObjects.join(", ")}.</p>
           )}

@@ -2,7 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useMemo } from "preact/hooks";
 import { readLines, request } from "@/api/client";
-import { confirmMigrations } from "@/api/forcing";
+import { confirmRisks } from "@/api/forcing";
 import type { RiskyChange } from "@/api/wire/api.apps.services";
 import type { DeployEvent, Progress, Verdict } from "@/api/wire/api.apps.deploys";
 import { Store, useStore } from "@/store";
@@ -22,7 +22,7 @@ const NOTHING: Seen = { steps: {}, notes: [] };
 export class Changes extends Store<Seen> {
   /**
    * Returns the verdict's summary. Fails unless the verdict reports success, or `accept` takes it.
-   * With `asks`, the manager first names the risks, and the user must agree to end a migration.
+   * With `asks`, the manager first names the risks, and the user must agree to some of them.
    */
   async send(method: string, route: string, body: unknown, accept?: Accept, asks = false): Promise<string> {
     let verdict: Verdict | undefined;
@@ -37,7 +37,7 @@ export class Changes extends Store<Seen> {
       verdict ??= event.Verdict ?? undefined;
     });
     if (asks && risks.length) {
-      confirmMigrations(risks);
+      confirmRisks(risks);
       return this.send(method, route, body, accept);
     }
     if (!verdict)

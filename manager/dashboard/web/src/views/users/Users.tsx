@@ -55,10 +55,10 @@ export default function Users() {
                 />
               </Card>
               <Tokens />
-              <Card title="Remote Docker access">
+              <Card title="Command line access">
                 <p class="muted">
-                  Run this command to create a client certificate. It also prints how to create a Docker
-                  context:
+                  Run this command to create a string for <code>shoal login</code>. It also prints how to
+                  create a Docker context:
                 </p>
                 <Copy text="shoal access add NAME --role deployer" />
               </Card>

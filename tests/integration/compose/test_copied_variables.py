@@ -1,0 +1,93 @@
+"""`shoal env copy`, and what other commands say about apps that are not deployed."""
+
+import pytest
+
+from manager.apps.api_views.other_apps import apps_with_only_settings
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.api.apps.settings import SecretsChange, VariablesChange
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_stored_secrets import DEPLOYER
+from tests.integration.compose.test_withheld_variables import (
+    SHOP,
+    UNPRIVILEGED,
+    WEB,
+    deployed,
+    nodes_without_volumes_or_images,  # noqa: F401 - a fixture
+)
+
+COPY = VariablesChange(copy_from="shop", no_deploy=True)
+
+
+@pytest.mark.parametrize("compose", [SHOP, UNPRIVILEGED], ids=["withheld", "fills a secret"])
+def test_copy_lists_names_and_leaves_out_secrets_and_own_values(compose: str) -> None:
+    async def test(shop: SettingsApp) -> None:
+        await deployed(shop, compose)
+        await shop.set(LOG="hush-log", URL="hush-production")
+        await shop.set_secret(key=b"hush")
+        staging = SettingsApp(shop.cluster, "shop-staging")
+        await staging.set(URL="own")
+        assert not staging.notices
+        await staging.change(COPY)
+        values = {name: one.value for name, one in (await staging.listed()).items()}
+        assert values == {"LOG": "hush-log", "URL": "own"}
+        for words in (
+            "from shop: LOG",
+            "own value: URL",
+            "secret: VPN",
+            "for: key",
+            "production",
+        ):
+            assert words in staging.notices
+        assert "hush" not in staging.notices
+
+    with_app(test)()
+
+
+@with_app
+async def test_variable_stays_withheld_after_its_service_is_gone(shop: SettingsApp) -> None:
+    await deployed(shop)
+    await shop.deploy(WEB, remove_orphans=True)
+    staging = SettingsApp(shop.cluster, "staging")
+    await staging.change(COPY)
+    assert not await staging.listed()
+
+
+@with_app
+async def test_copy_into_a_running_app_deploys_nothing(shop: SettingsApp) -> None:
+    await shop.deploy(WEB)
+    await SettingsApp(shop.cluster, "blog").set(LOG="debug")
+    await shop.change(VariablesChange(copy_from="blog", no_deploy=True))
+    assert shop.env("web") == {"LOG": "info"}
+    assert (await shop.listed())["LOG"].pending == ("web",)
+    with pytest.raises(InvalidArgument, match="NoDeploy"):
+        await shop.change(VariablesChange(copy_from="blog"))
+
+
+@with_app
+async def test_copy_needs_rights_to_the_source_and_raises_no_rights(shop: SettingsApp) -> None:
+    with acting_as(DEPLOYER):
+        await shop.set(MODE="sh")
+    staging = SettingsApp(shop.cluster, "staging")
+    limited = Caller(kind=CallerKind.PERSON, name="ann", role="deployer of staging")
+    with acting_as(limited), pytest.raises(PermissionDenied, match="both apps"):
+        await staging.change(COPY)
+    await staging.change(COPY)
+    copied = (await staging.listed())["MODE"]
+    assert (copied.by_admin, copied.updated_by) == (False, "ci")
+    with pytest.raises(NotFound, match="no stored variables"):
+        await staging.change(VariablesChange(copy_from="other", no_deploy=True))
+
+
+@with_app
+async def test_mistyped_app_gets_a_hint_and_is_listed_until_it_is_empty(shop: SettingsApp):
+    await shop.deploy(WEB)
+    typo, sealer = SettingsApp(shop.cluster, "shpo"), shop.operations.sealer
+    await typo.set(LOG="debug")
+    assert "did you mean shop?" in typo.notices
+    await typo.set_secret(key=b"x")
+    assert apps_with_only_settings(shop.cluster.memory, sealer) == ["shpo"]
+    for change in (VariablesChange(unset=("LOG",)), SecretsChange(remove=("key",))):
+        assert (await typo.change(change)).summary.startswith("Removed from shpo")
+    assert apps_with_only_settings(shop.cluster.memory, sealer) == []

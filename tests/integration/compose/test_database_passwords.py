@@ -1,0 +1,110 @@
+"""Changes of a password that a database reads only at its first start."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.commands.deployer import UnconfirmedRisks
+from manager.apps.plan.pipeline import Pipeline
+from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.settings import SecretsChange, VariablesChange
+from tests.integration.compose.settings_app import SettingsApp, with_app
+
+DATA = "/var/lib/postgresql/data"
+KEEPS = "keeps the old password"
+
+
+def database(environment: str, path: str = DATA, more: str = "", key: str = "db") -> str:
+    return (
+        f"services:\n  {key}: {{image: 'db:1', environment: {{{environment}}},"
+        f" volumes: ['data:{path}']{more}}}\nvolumes: {{data: {{}}}}\n"
+    )
+
+
+FROM_VARIABLE = database("POSTGRES_PASSWORD: '${PW:-}', POSTGRES_USER: hush-user")
+FROM_SECRET = database("POSTGRES_PASSWORD_FILE: /run/secrets/pw", more=", secrets: [pw]")
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        (VariablesChange(set={"PW": "hush-new"}), "shoal exec shop/db sh -c 'psql -U"),
+        (VariablesChange(dotenv="PW=hush-new"), KEEPS),
+        (VariablesChange(unset=("PW",)), "POSTGRES_PASSWORD is removed or empty"),
+    ],
+)
+def test_change_of_a_variable_asks_and_without_a_terminal_warns(change, words: str) -> None:
+    async def test(app: SettingsApp) -> None:
+        await app.set(PW="hush-old")
+        await app.deploy(FROM_VARIABLE)
+        assert "password" not in app.notices
+        with pytest.raises(UnconfirmedRisks) as raised:
+            await app.change(replace(change, confirmed=()))
+        assert [risk.kind for risk in raised.value.risks] == ["database-password"]
+        assert (await app.listed())["PW"].value == "hush-old"
+        assert (await app.change(change)).succeeded
+        assert words in app.notices
+        assert "hush" not in app.notices
+
+    with_app(test)()
+
+
+@with_app
+async def test_secret_is_compared_by_its_content(app: SettingsApp) -> None:
+    await app.set(PW="hush-old")
+    await app.deploy(FROM_VARIABLE)
+    await app.set_secret(pw=b"hush-old\n")
+    await app.deploy(FROM_SECRET)
+    assert KEEPS not in app.notices
+    await app.change(SecretsChange(set={"pw": b"hush-new"}, no_deploy=True))
+    await app.change(VariablesChange())
+    assert "the password in POSTGRES_PASSWORD_FILE changes" in app.notices
+    assert "hush" not in app.notices
+
+
+@pytest.mark.parametrize(
+    ("variable", "path", "more", "client"),
+    [
+        ("POSTGRES_PASSWORD", "/var/lib/postgresql", "", "psql"),
+        ("PGDATA: /srv/pg/15, POSTGRES_PASSWORD", "/srv/pg", "", "psql"),
+        ("MYSQL_ROOT_PASSWORD", "/var/lib/mysql", "", "mysql -u root"),
+        ("MYSQL_USER: app, MYSQL_PASSWORD", "/db", ", command: --datadir=/db", '"$MYSQL_USER"'),
+        ("MARIADB_ROOT_PASSWORD", "/var/lib/mysql", "", "mariadb -u root"),
+        ("MONGO_INITDB_ROOT_PASSWORD", "/data/db", "", "mongosh"),
+        ("RABBITMQ_DEFAULT_PASS", "/var/lib/rabbitmq", "", "rabbitmqctl"),
+        ("POSTGRES_PASSWORD", "/uploads", "", None),
+        ("MONGO_INITDB_ROOT_PASSWORD", "/data", "", None),
+        ("POSTGRES_PASSWORD", f"{DATA}:ro", "", None),
+    ],
+)
+def test_deploy_and_rollback_warn_only_for_the_server(variable, path, more, client) -> None:
+    async def test(app: SettingsApp) -> None:
+        await app.deploy(database(f"{variable}: hush-old", path, more))
+        await app.deploy(database(f"{variable}: hush-new", path, more))
+        of_deploy = app.notices
+        await app.rollback(1)
+        for notices in (of_deploy, app.notices):
+            assert client in notices if client else KEEPS not in notices
+
+    with_app(test)()
+
+
+@with_app
+async def test_new_volume_gets_no_warning_and_renamed_service_does(app: SettingsApp) -> None:
+    await app.deploy(database("POSTGRES_PASSWORD: a"))
+    await app.deploy(database("POSTGRES_PASSWORD: b", key="store"), remove_orphans=True)
+    assert KEEPS in app.notices
+    fresh = database("POSTGRES_PASSWORD: c", key="store").replace("data:", "fresh:")
+    await app.deploy(fresh)
+    assert KEEPS not in app.notices
+
+
+@with_app
+async def test_deploy_from_git_gets_a_warning_and_no_risk(app: SettingsApp) -> None:
+    await app.deploy(database("POSTGRES_PASSWORD: a"))
+    project = await app.load({"compose.yaml": database("POSTGRES_PASSWORD: b")})
+    intent = await app.deployer.project("shop", DeployRequest(document=project.document))
+    pipeline = Pipeline(app.operations, app.clock, app.cluster.answer)
+    assert (await pipeline.plan(intent)).plan.risks
+    plan = (await pipeline.plan(replace(intent, is_from_git=True))).plan
+    assert not plan.risks
+    assert any(KEEPS in warning for warning in plan.warnings)
