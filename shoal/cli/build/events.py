@@ -40,7 +40,13 @@ class BuildWarning(Struct, frozen=True):
     text: str
 
 
-BuildEvent = Step | Output | Transfer | BuildWarning
+class Shared(Struct, frozen=True):
+    """The build that begins also makes the image of these other services."""
+
+    services: Sequence[str]
+
+
+BuildEvent = Step | Output | Transfer | BuildWarning | Shared
 
 
 class BuildFailed(ClusterError):

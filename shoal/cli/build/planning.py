@@ -1,10 +1,10 @@
-"""Plans a project's builds: their order and their image names."""
+"""Plans a project's builds: their order, their image names, and which are the same."""
 
 import graphlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -39,6 +39,41 @@ def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettin
     planner.add(names)
     planner.add_base_images()
     return planner.in_order()
+
+
+class SharedBuild(NamedTuple):
+    """One build, which gives its image the names of all these services."""
+
+    services: tuple[str, ...]
+    settings: BuildSettings
+
+
+def shared_builds(builds: Mapping[str, BuildSettings]) -> list[SharedBuild]:
+    """Join the planned builds whose settings differ only in their image names."""
+    shared: list[SharedBuild] = []
+    for name, settings in builds.items():
+        if (at := _equal_build(shared, settings)) is None:
+            shared.append(SharedBuild((name,), settings))
+            continue
+        services, first = shared[at]
+        tags = {full_name(tag): tag for tag in (*first.tags, *settings.tags)}
+        shared[at] = SharedBuild((*services, name), replace(first, tags=tuple(tags.values())))
+    return shared
+
+
+def _equal_build(earlier: Sequence[SharedBuild], settings: BuildSettings) -> int | None:
+    """Return the position of an equal build, unless the order of the builds matters."""
+    names = set(map(full_name, settings.tags))
+    bases = {full_name(image) for image, _ in _named_images(settings)} - names
+    for at, (_, other) in reversed(list(enumerate(earlier))):
+        written = set(map(full_name, other.tags))
+        if written & bases:
+            return None
+        if replace(other, tags=settings.tags) == settings:
+            return at
+        if written & names:  # the last build of a name keeps it
+            return None
+    return None
 
 
 def exposes_port(project: Project, name: str) -> bool:

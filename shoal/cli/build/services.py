@@ -10,9 +10,9 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.build.events import BuildEvent
+from shoal.cli.build.events import BuildEvent, Shared
 from shoal.cli.build.image_build import ImageBuild
-from shoal.cli.build.planning import plan_builds
+from shoal.cli.build.planning import plan_builds, shared_builds
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose.project import Project
@@ -45,28 +45,35 @@ async def build_services(
 ) -> dict[str, BuiltImage]:
     """Build the named services that have `build`, and return their images.
 
+    Services with equal builds share one, whose events are reported for the first of them.
+
     Raises:
         InvalidArgument: a `build` section is invalid; nothing was built.
         BuildFailed: with the last lines of the step.
     """
     wanted = [name for name in names if "build" in project.services[name]]
     ids: dict[str, str] = {}
-    built, builds = {}, plan_builds(project, wanted)
+    planned = plan_builds(project, wanted)
+    builds = shared_builds(planned)
     group = new_hex_id() if len(builds) > 1 else ""
     proxies = DockerConfig.load(project.environment).proxy_variables(client.url)
-    for name, own in builds.items():
+    for services, own in builds:
         settings = replace(
             own,
             args={**proxies, **own.args},
             no_cache=own.no_cache or no_cache,
             pull=own.pull or pull,
         )
-        ids[name] = await ImageBuild(
-            client, project, name, settings, partial(report, name)
-        ).run(ids, group)
-        if name in wanted:
-            built[name] = BuiltImage(settings.tags[0], ids[name])
-    return built
+        first, *others = services
+        if others:
+            report(first, Shared(tuple(others)))
+        build = ImageBuild(client, project, first, settings, partial(report, first))
+        ids |= dict.fromkeys(services, await build.run(ids, group))
+    return {
+        name: BuiltImage(settings.tags[0], ids[name])
+        for name, settings in planned.items()
+        if name in wanted
+    }
 
 
 async def exposed_ports(client: Client, image: BuiltImage) -> tuple[str, ...]:

@@ -1,10 +1,11 @@
 """Tests for the build order and image names of a project."""
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
-from shoal.cli.build.planning import plan_builds
+from shoal.cli.build.planning import plan_builds, shared_builds
 from shoal.cli.build.settings import BuildSettings
 from tests.project_files import project_of
 
@@ -90,3 +91,62 @@ def test_different_builds_of_one_image_name_get_their_own_tags(
     compose = f"services: {{web: {{image: shop, build: .}}, other: {other}}}"
     [web] = plan_builds(project_of(tmp_path, {"compose.yaml": compose}), ["web"]).values()
     assert (web.tags[0], web.tags[-1]) == (name, "shop")
+
+
+def shared(
+    directory: Path, services: str, dockerfile: str = "FROM x"
+) -> list[tuple[tuple[str, ...], Sequence[str]]]:
+    compose = f"{{name: shop, services: {{{services}}}, secrets: {{key: {{file: key}}}}}}"
+    files = {"compose.yaml": compose, "Dockerfile": dockerfile, "key": "1"}
+    project = project_of(directory, files)
+    builds = shared_builds(plan_builds(project, project.services))
+    return [(build.services, build.settings.tags) for build in builds]
+
+
+def test_equal_builds_run_once_with_the_names_of_all_services(tmp_path: Path) -> None:
+    services = """
+        a: {build: {context: ., args: {X: 1, Y: 2}}},
+        other: {build: {target: other}},
+        b: {build: {context: ./, args: [Y=2, X=1], tags: [more]}, image: own, command: work},
+        c: {extends: b}
+        """
+    assert shared(tmp_path, services) == [
+        (("a", "b", "c"), ("shop-a", "own", "more")),
+        (("other",), ("shop-other",)),
+    ]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        "build: sub",
+        "build: ., platform: linux/arm64",
+        "build: {dockerfile: Other}",
+        "build: {dockerfile_inline: FROM y}",
+        "build: {target: test}",
+        "build: {args: [A=1]}",
+        "build: {secrets: [key]}",
+        "build: {ssh: [default]}",
+        "build: {labels: [a=b]}",
+        "build: {platforms: [linux/arm64]}",
+        "build: {additional_contexts: [x=docker-image://y]}",
+        "build: {network: none}",
+        "build: {extra_hosts: [db=10.0.0.1]}",
+        "build: {no_cache: true}",
+        "build: {pull: true}",
+        "build: {cache_to: ['type=local,dest=cache']}",
+    ],
+)
+def test_builds_with_any_other_setting_are_not_shared(tmp_path: Path, other: str) -> None:
+    builds = shared(tmp_path, f"a: {{build: .}}, b: {{{other}}}")
+    assert [services for services, _ in builds] == [("a",), ("b",)]
+
+
+def test_last_build_of_an_image_name_keeps_that_name(tmp_path: Path) -> None:
+    services = "a: {build: .}, b: {build: {target: b, tags: [app]}}, c: {build: {tags: [app]}}"
+    assert [names for names, _ in shared(tmp_path, services)] == [("a",), ("b",), ("c",)]
+
+
+def test_build_is_not_shared_with_that_of_its_base_image(tmp_path: Path) -> None:
+    builds = shared(tmp_path, "a: {build: ., image: base}, b: {build: .}", "FROM base AS base")
+    assert [services for services, _ in builds] == [("a",), ("b",)]

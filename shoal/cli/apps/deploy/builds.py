@@ -2,16 +2,28 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from shoal.cli.apps.progress.display import Display
-from shoal.cli.build.events import BuildEvent, BuildFailed, BuildWarning, Output, Step, Transfer
+from shoal.cli.build.events import (
+    BuildEvent,
+    BuildFailed,
+    BuildWarning,
+    Output,
+    Shared,
+    Step,
+    Transfer,
+)
 from shoal.cli.build.services import BuiltImage, build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.implied_project import FALLBACK_IMAGE, with_fallback_server
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps.deploys import Progress
 from shoal.model.errors import NotFound
+from shoal.model.formats.wording import first_names
 
 _MEGABYTE = 1_000_000
+_NAMED = 3
 
 
 async def build_images(
@@ -31,9 +43,7 @@ async def build_images(
     except BuildFailed as error:
         fallback = with_fallback_server(project, rows.failed_step)
         if fallback is None or not await _has_image(client, FALLBACK_IMAGE):
-            display.update(
-                Progress(kind="image", name=error.service, state="Error", failed=True)
-            )
+            rows.fail(error.service)
             raise
         display.note(f"Caddy's image cannot be pulled, so {FALLBACK_IMAGE} serves the site.")
         built = await build_services(
@@ -49,14 +59,20 @@ class _Rows:
     def __init__(self, display: Display) -> None:
         self._display = display
         self._current = ""
+        self._shared: dict[str, str] = {}
         self.failed_step = ""
 
     def move_on(self, service: str) -> None:
         if self._current not in ("", service):
-            self._display.update(
-                Progress(kind="image", name=self._current, state="Built", done=True)
-            )
+            self._display.update(replace(self._result(self._current, "Built"), done=True))
         self._current = service
+
+    def fail(self, service: str) -> None:
+        self._display.update(replace(self._result(service, "Error"), failed=True))
+
+    def _result(self, service: str, state: str) -> Progress:
+        detail = self._shared.get(service, "")
+        return Progress(kind="image", name=service, state=state, detail=detail)
 
     def report(self, service: str, event: BuildEvent) -> None:
         self.move_on(service)
@@ -64,6 +80,8 @@ class _Rows:
             case Output():
                 for line in event.text.splitlines():
                     self._display.output(service, line)
+            case Shared():
+                self._shared[service] = f"also for {first_names(event.services, _NAMED)}"
             case BuildWarning():
                 self._display.note(f"{service}: {event.text}")
             case Step(state="failed"):
