@@ -23,7 +23,7 @@ _RELEASED_FIRST = {
     "shoal backup verify": {"--context"},
     "shoal cluster create": {"--help", "--skip-check"},
     "shoal cp": {"--app"},
-    "shoal deploy": {"--context", "--dry-run", "--no-cache", "--remove-orphans"},
+    "shoal deploy": {"--context", "--dry-run", "--no-cache", "--remove-orphans", "--watch"},
     "shoal env ls": {"--reveal"},
     "shoal host": {
         "--config",

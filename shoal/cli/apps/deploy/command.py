@@ -12,9 +12,8 @@ from pathlib import Path
 from msgspec import convert
 from msgspec.structs import replace
 
-from shoal.cli.apps.app_selection import APP_VARIABLE, app_variable
+from shoal.cli.apps.app_selection import app_variable
 from shoal.cli.apps.canaries import require_canaries
-from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.deploy.bind_file_notices import code_notices
 from shoal.cli.apps.deploy.bind_files import BindFiles
 from shoal.cli.apps.deploy.builds import build_images
@@ -31,6 +30,7 @@ from shoal.cli.apps.deploy.failed_deploy import (
     noting_failure,
 )
 from shoal.cli.apps.deploy.file_rows import FileRows
+from shoal.cli.apps.deploy.flags import add_deploy_flags, conflict_of_flags
 from shoal.cli.apps.deploy.last_cluster import Visit, check_cluster
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.deploy.replication_check import check_manager_replicates
@@ -50,9 +50,6 @@ from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.report import report, warn
 from shoal.cli.apps.rollout import (
     RolloutClient,
-    add_backup_arguments,
-    add_rollout_arguments,
-    add_skip_data_check,
 )
 from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
@@ -82,15 +79,6 @@ from shoal.model.apps.warnings import warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import IngressStatus
 
-_SWITCHES = {
-    "--no-deps": "do not deploy the dependencies of the named services",
-    "--remove-orphans": "remove services that are no longer in the project",
-    "--force-recreate": "replace tasks even if nothing has changed",
-    "--no-cache": "build without the cache",
-    "--upgrade-data": "stop the app, and convert PostgreSQL's data to its new major version",
-    "--pull": "always pull the latest base images",
-}
-
 
 class Caller:
     """The steps in which a deploy from git differs from a user's."""
@@ -105,77 +93,15 @@ class Caller:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
-    add_list = partial(add, action="append", default=[])
-    add(
-        "services",
-        nargs="*",
-        metavar="SERVICE",
-        help="deploy only these and their dependencies",
-    )
-    add_list("-f", "--file", help="a compose file, or - for standard input; several are merged")
-    add(
-        "-p",
-        "--name",
-        "-a",
-        "--app",
-        dest="name",
-        default="",
-        metavar="APP",
-        help=f"default: {APP_VARIABLE}, or the project or directory name",
-    )
-    add_list(
-        "--domain",
-        metavar="[SERVICE=]DOMAIN",
-        help="serve the app at https://DOMAIN; later deploys keep it until --domain none",
-    )
-    # COMPAT(input 0.2): The spelling of 0.2.
-    add_list("--host", dest="domain", help=argparse.SUPPRESS)
-    add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
-    add("--review", metavar="NAME", help="deploy a separate copy, with its own URL and data")
-    add(
-        "--review-domain",
-        default="",
-        metavar="DOMAIN",
-        help="serve review apps at names below DOMAIN; later ones keep it",
-    )
-    mode = parser.add_mutually_exclusive_group()
-    mode.add_argument(
-        "--dry-run", action="store_true", help="show the changes without applying them"
-    )
-    mode.add_argument(
-        "--watch", action="store_true", help="after deploying, watch files (develop.watch)"
-    )
-    _add_project_arguments(parser)
-    for flag, meaning in _SWITCHES.items():
-        add(flag, action="store_true", help=meaning)
-    add_backup_arguments(parser, "do not back up the app's volumes before an image changes")
-    add_canary_arguments(parser, can_hold=True)
-    add_skip_data_check(parser)
-    add_rollout_arguments(parser)
+    add_deploy_flags(parser)
     add_connection_arguments(parser)
     expect_connections(parser, 3)  # two for a build, then one for the rollout
     parser.set_defaults(action=_run)
     add_json_result(parser)
 
 
-def _add_project_arguments(parser: argparse.ArgumentParser) -> None:
-    add = parser.add_argument
-    add_list = partial(add, action="append", default=[])
-    add_list("--profile", help="enable the services of this profile")
-    add_list(
-        "--env-file", metavar="FILE", help="variables for the compose file, instead of .env"
-    )
-    add(
-        "--project-directory",
-        type=Path,
-        metavar="PATH",
-        help="default: the first compose file's directory",
-    )
-
-
 def _run(arguments: argparse.Namespace) -> int:
-    if conflict := _conflict_of_flags(arguments):
+    if conflict := conflict_of_flags(arguments):
         say(f"shoal deploy: error: {conflict}")
         return 2
     try:
@@ -186,20 +112,6 @@ def _run(arguments: argparse.Namespace) -> int:
         raise
     current_result().app = folder.name
     return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
-
-
-def _conflict_of_flags(arguments: argparse.Namespace) -> str:
-    if arguments.watch and arguments.json:
-        return "--watch cannot be combined with --json"
-    if arguments.watch and arguments.canary.holds:
-        return "--watch cannot be combined with --canary or --preview"
-    if arguments.upgrade_data and (arguments.watch or arguments.canary.holds):
-        return "--upgrade-data cannot be combined with --watch, --canary or --preview"
-    if arguments.review is None:
-        return "--review-domain needs --review NAME" if arguments.review_domain else ""
-    if arguments.watch or arguments.canary.holds:
-        return "--review cannot be combined with --watch, --canary or --preview"
-    return ""
 
 
 def project_folder(
@@ -225,12 +137,38 @@ async def deploy_folder(
 ) -> int:
     options = convert(arguments, DeployOptions, from_attributes=True)
     visit = await check_cluster(client, folder.directory, arguments)
-    review = None
-    if arguments.review is not None:
-        request = ReviewRequest(
-            name=arguments.review, domain=arguments.review_domain, dry_run=options.dry_run
-        )
-        review = await ReviewDeploy.begin(client, folder, request)
+    review = await _begin_review(client, folder, arguments)
+    with ExitStack() as last_words:
+        project = await _load(caller, folder, review, client, options, last_words)
+        if options.dry_run:
+            return await _dry_run(client, project, options)
+        rollout = caller.rollout(client, project, options)
+        if options.watch:
+            return await _deploy_and_watch(rollout, project, options, visit, last_words)
+        async with review.claimed(rollout) if review else nullcontext():
+            return await _deploy(rollout, project, options, visit)
+
+
+async def _begin_review(
+    client: Client, folder: ProjectFolder, arguments: argparse.Namespace
+) -> ReviewDeploy | None:
+    if arguments.review is None:
+        return None
+    request = ReviewRequest(
+        name=arguments.review, domain=arguments.review_domain, dry_run=arguments.dry_run
+    )
+    return await ReviewDeploy.begin(client, folder, request)
+
+
+async def _load(
+    caller: Caller,
+    folder: ProjectFolder,
+    review: ReviewDeploy | None,
+    client: Client,
+    options: DeployOptions,
+    last_words: ExitStack,
+) -> Project:
+    """Return the project to deploy. Its warnings are printed when `last_words` is closed."""
     app = review.existing_app if review else folder.name
     if not review:
         client.read_ahead(
@@ -238,28 +176,13 @@ async def deploy_folder(
             *reads_of_domains(app),
             APP_OTHER_FOLDERS.path(app=app),
         )
-    with ExitStack() as at_end:
-        async with (
-            noting_failure(client, app) if app and not options.dry_run else nullcontext()
-        ):
-            project = await (review or folder).load(client)
-            ignored = ignored_variables(
-                project.environment, removes_orphans=options.remove_orphans
-            )
-            for warning in reversed(warning_notices((*project.warnings, *ignored))):
-                at_end.callback(warn, warning)
-            project = caller.adapt(await _prepared(project, client, options))
-            project = await asyncio.to_thread(review.adapt, project) if review else project
-        if options.dry_run:
-            return await _dry_run(client, project, options)
-        rollout = caller.rollout(client, project, options)
-        if not options.watch:
-            async with review.claimed(rollout) if review else nullcontext():
-                return await _deploy(rollout, project, options, visit)
-        async with noting_failure(client, project.name):
-            rules = watch_rules(project, services_to_deploy(project, options))
-        status = await _deploy(rollout, project, options, visit)
-    return status or await _watch(client, project, options, rules)
+    async with noting_failure(client, app) if app and not options.dry_run else nullcontext():
+        project = await (review or folder).load(client)
+        ignored = ignored_variables(project.environment, removes_orphans=options.remove_orphans)
+        for warning in reversed(warning_notices((*project.warnings, *ignored))):
+            last_words.callback(warn, warning)
+        project = caller.adapt(await _prepared(project, client, options))
+        return await asyncio.to_thread(review.adapt, project) if review else project
 
 
 async def _prepared(project: Project, client: Client, options: DeployOptions) -> Project:
@@ -381,6 +304,20 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
         notes.append("The ingress would be enabled and use ports 80 and 443 on every node.")
     summary = "This was a dry run: nothing was built or changed."
     return report_plan(project.name, plan, summary, notes)
+
+
+async def _deploy_and_watch(
+    rollout: RolloutClient,
+    project: Project,
+    options: DeployOptions,
+    visit: Visit | None,
+    last_words: ExitStack,
+) -> int:
+    async with noting_failure(rollout.client, project.name):
+        rules = watch_rules(project, services_to_deploy(project, options))
+    status = await _deploy(rollout, project, options, visit)
+    last_words.close()
+    return status or await _watch(rollout.client, project, options, rules)
 
 
 async def _watch(
