@@ -6,13 +6,14 @@ label.
 """
 
 import posixpath
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from datetime import timedelta
 
 from shoal.model import run_options
 from shoal.model.container import HostConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import parse_duration
+from shoal.model.formats.wording import did_you_mean
 from shoal.model.ingress.domain_label import (
     DOMAIN_LABEL,
     REDIRECT_LABEL,
@@ -344,5 +345,11 @@ def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
             "this is a label of a container: put it under labels in a Compose file, not"
             " deploy.labels, or use --container-label"
         )
-    names = (f"{label}FLAG" if label.endswith(".") else label for label in known)
-    return f"unknown label: {', '.join(names)}"
+    return unknown_label(name, [f"{one}FLAG" if one.endswith(".") else one for one in known])
+
+
+def unknown_label(name: str, known: Collection[str], prefix: str = PREFIX) -> str:
+    """Return the error message for a label: the one that was meant, or else all of them."""
+    keys = (label.removeprefix(prefix) for label in known if label.startswith(prefix))
+    hint = did_you_mean(name.removeprefix(prefix), keys, prefix)
+    return f"unknown label: {hint or ', '.join(known)}"

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.run_options import AddressPort
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
@@ -224,9 +225,9 @@ def chosen_services(app: AppSpec, request: DeployRequest) -> set[str]:
     """Return the keys of the services that a request deploys."""
     chosen = set(request.services or app.services)
     if unknown := sorted(chosen - app.services.keys()):
-        raise InvalidArgument(
-            f"no such service: {', '.join(unknown)}; the project has {', '.join(app.services)}"
-        )
+        known = ", ".join(app.services)
+        sentence = f"no such service: {', '.join(unknown)}; the project has {known}"
+        raise InvalidArgument(with_suggestion(sentence, unknown[0], app.services))
     for key, service in reversed(list(app.services.items())):
         if key in chosen and not request.no_deps:
             chosen.update(dependency.service for dependency in service.depends_on)

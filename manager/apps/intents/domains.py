@@ -15,6 +15,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change
 from shoal.model.defaults import endpoint_of, is_job
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.ingress.domain_label import MAX_DOMAINS, DomainRoute, parse_pasted_route
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, is_on
@@ -37,7 +38,8 @@ def web_service(specs: Collection[ServiceSpec], named: str = "") -> ServiceSpec:
     names = ", ".join(sorted(by_name))
     if named:
         if (spec := by_name.get(service_key(named))) is None:
-            raise NotFound(f"there is no service {named}, only {names}")
+            sentence = f"there is no service {named}, only {names}"
+            raise NotFound(with_suggestion(sentence, named, by_name))
         if is_job(spec):
             raise InvalidArgument(f"service {named} is a job, which serves no domain")
         return spec

@@ -12,6 +12,7 @@ from manager.state.view import View
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import NotFound
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.objects import Service
 
 
@@ -23,7 +24,8 @@ def named_services(view: View, app: str, names: Collection[str]) -> dict[str, Se
     keys = [service_key(name) for name in names] or sorted(services)
     if unknown := [key for key in keys if key not in services]:
         known = ", ".join(sorted(services))
-        raise NotFound(f"app {app} has no service {unknown[0]!r}, only {known}")
+        sentence = f"app {app} has no service {unknown[0]!r}, only {known}"
+        raise NotFound(with_suggestion(sentence, unknown[0], services))
     return {services[key].spec.name: services[key] for key in keys}
 
 

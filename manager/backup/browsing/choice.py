@@ -16,7 +16,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.backups.backup_path import BackupPath
 from shoal.model.backups.volume_backups import DUMP
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.formats.wording import first_names
+from shoal.model.formats.wording import first_names, with_suggestion
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
 _MAX_PATH_BYTES = 4096
@@ -119,10 +119,17 @@ def not_backed_up(view: View, app: str, wanted: BackupPath) -> NotFound:
             f" {first_names(targets, 10)}. See `{app_command('backups', app)}`"
         )
     name = (wanted.volume or wanted.service)[:255]
-    return NotFound(
+    sentence = (
         f"app {app} has no backup of a volume {name!r}, and no such service with volumes: name"
         f" a volume from `{app_command('backups', app)}`"
     )
+    known = {
+        key
+        for service in view.services_of_app(app)
+        for mount in volume_mounts(service.spec)
+        for key in (short_name(service.spec), mount.source.removeprefix(f"{app}_"))
+    }
+    return NotFound(with_suggestion(sentence, name, known))
 
 
 def choose(

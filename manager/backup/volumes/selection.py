@@ -16,7 +16,7 @@ from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord, 
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.formats.wording import first_names
+from shoal.model.formats.wording import first_names, with_suggestion
 
 MAX_APPS = 1000
 _APP = re.compile(r"\w[\w.-]{0,199}")
@@ -135,6 +135,8 @@ def choose_names(app: str, names: Sequence[str], texts: Sequence[str], owner: st
         found = [text] if text in names else [n for n in names if is_same_volume(text, app, n)]
         if not found:
             known = f": it has {first_names(sorted(set(names)), 10)}" if names else ""
-            raise NotFound(f"{owner} no volume {text[:255]!r}{known}")
+            keys = (*names, *(name.removeprefix(f"{app}_") for name in names))
+            sentence = f"{owner} no volume {text[:255]!r}{known}"
+            raise NotFound(with_suggestion(sentence, text, keys))
         chosen.update(found)
     return chosen or set(names)

@@ -23,6 +23,7 @@ from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unavailable
 from shoal.model.formats.units import parse_duration
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.problems.alerts import Alert, AlertChannel, AlertSilence
 
 _MAX_CHANNELS = 20
@@ -165,10 +166,11 @@ class Configuration:
         }
         if found := text if text in names else known.get(text.lower()):
             return found
-        raise NotFound(
+        sentence = (
             f"{text!r} is not an alert, service or node; `{ALL}` and these kinds can be"
             f" silenced too: {', '.join(ProblemKind)}"
         )
+        raise NotFound(with_suggestion(sentence, text, names))
 
     def _resolve_in_apps(self, text: str) -> str:
         """Resolve a target for a user who is limited to apps: a service, or its own alert."""
@@ -176,7 +178,8 @@ class Configuration:
         causes = {alert.name: alert.cause for alert in self._memory.all_keyed(Alert)}
         target = causes.get(text.lower(), text)
         if target.removeprefix("service/") not in own:
-            raise NotFound(f"{text!r} is not a service of your apps, or an alert of one alone")
+            sentence = f"{text!r} is not a service of your apps, or an alert of one alone"
+            raise NotFound(with_suggestion(sentence, text, own))
         return target
 
     def _channel(self, name: str) -> AlertChannel:

@@ -25,6 +25,7 @@ from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import is_job, is_periodic, job_schedule
+from shoal.model.formats.wording import did_you_mean
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import JobStatus, Service, Task, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE, UPDATE_SCHEDULE
@@ -99,7 +100,9 @@ def why_never_due(schedule: str, now: datetime) -> str:
     try:
         due = next_run(schedule, now)
     except ValueError as error:
-        return f"{shown} is not a valid cron schedule ({error}): {_WANTED}"
+        word = "".join(schedule.split()[-1:])
+        hint = did_you_mean(word, _NICKNAMES) or _WANTED
+        return f"{shown} is not a valid cron schedule ({error}): {hint}"
     return f"{shown} is never due: {_WANTED}" if due is None else ""
 
 

@@ -17,6 +17,7 @@ from shoal.cli.apps.targets import Target, app_status, list_replicas
 from shoal.cli.apps.tasks.log_reader import read_log
 from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
+from shoal.cli.client.near_names import suggest_app
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import AppStatus, ServiceFailure, ServiceStatus, Verdict
@@ -74,6 +75,8 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
         raise
     except ClusterError as error:
         rollout.outcome = error
+        if not rollout.creates_app:
+            await suggest_app(rollout.client, error, rollout.app)
         current_result().note_error(error)
         say_lines(f"shoal: {error}")
         if isinstance(error, BuildFailed):

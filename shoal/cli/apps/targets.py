@@ -22,12 +22,14 @@ from shoal.cli.apps.app_selection import (
     selected_app,
 )
 from shoal.cli.client.api import Client, Query
+from shoal.cli.client.near_names import suggest_app
 from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_INSPECT
 from shoal.model.apps.names import service_key, service_name
 from shoal.model.defaults import Mode
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 
@@ -164,8 +166,9 @@ async def qualified_name(
     if flag not in ("", text):
         return f"{flag}/{text}"
     if current and current.services and text not in apps and not may_be_gone:
-        names = ", ".join(service.name for service in current.services)
-        raise NotFound(f"app {text} not found, and app {current.name} has only {names}")
+        names = [service.name for service in current.services]
+        sentence = f"app {text} not found, and app {current.name} has only {', '.join(names)}"
+        raise NotFound(with_suggestion(sentence, text, (*names, *apps)))
     return text
 
 
@@ -212,13 +215,18 @@ def _match(services: Sequence[ServiceStatus], text: str) -> Target | None:
 async def find_target(client: Client, text: str) -> Target:
     """Return the services and the replica of a `qualified_name`."""
     app, _, rest = text.partition("/")
-    services = (await app_status(client, app)).services
+    try:
+        services = (await app_status(client, app)).services
+    except ClusterError as error:
+        await suggest_app(client, error, app)
+        raise
     if not rest:
         return Target(services)
     if target := _match(services, rest):
         return target
-    names = ", ".join(service.name for service in services)
-    raise NotFound(f"app {app} has no service {rest!r}, only {names}")
+    names = [service.name for service in services]
+    sentence = f"app {app} has no service {rest!r}, only {', '.join(names)}"
+    raise NotFound(with_suggestion(sentence, rest, names))
 
 
 async def find_service(

@@ -38,7 +38,7 @@ from shoal.model.errors import (
     Unimplemented,
 )
 from shoal.model.formats.units import format_size
-from shoal.model.formats.wording import utc_text
+from shoal.model.formats.wording import utc_text, with_suggestion
 
 _HEADINGS = ("VOLUME", "APP", "NODE", "SIZE", "STATE", "USED BY")
 
@@ -203,7 +203,9 @@ def _full_name(text: str, arguments: argparse.Namespace, known: Sequence[Invento
     if app := app_flag(arguments):
         own = {volume.name for volume in known if volume.app == app}
         if (name := volume_name(text, app, own)) not in own:
-            raise NotFound(f"app {app} has no volume {text}: see `shoal volume ls`")
+            sentence = f"app {app} has no volume {text}: see `shoal volume ls`"
+            keys = (volume.removeprefix(f"{app}_") for volume in own)
+            raise NotFound(with_suggestion(sentence, text, keys))
         return name
     names = {volume.name for volume in known}
     if text in names or "/" in text:
@@ -217,7 +219,10 @@ async def _copies(
 ) -> list[HostVolume]:
     copies = [volume for volume in known if volume.name == name and volume.hostname]
     if not copies and not arguments.node and any(volume.hostname for volume in known):
-        raise NotFound(f"no such volume on any node: {name}; see `shoal volume ls`")
+        app = current_app(arguments)
+        keys = (one.name.removeprefix(f"{app}_") for one in known if app and one.app == app)
+        sentence = f"no such volume on any node: {name}; see `shoal volume ls`"
+        raise NotFound(with_suggestion(sentence, name, keys))
     # COMPAT(peer 0.1): No copies are known under 0.1, just as on a worker.
     if arguments.node or not copies:
         return [await find_volume(client, name, arguments.node, choose=list)]

@@ -71,6 +71,7 @@ async def restore_with_definition(client: Client, arguments: argparse.Namespace)
         lambda: client.call("POST", path, DefinitionDeploy, body=request)
     )
     rollout = RolloutClient(client, app, yes=True)
+    rollout.creates_app = True
     rollout.has_begun = True
     if await report(rollout, _roll_out(rollout)):
         jobs = ", and starts its cron jobs" if deploy.stopped else ""

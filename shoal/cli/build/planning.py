@@ -20,6 +20,7 @@ from shoal.model.dockerfile.used_images import used_images
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.wording import with_suggestion
 
 _IMAGE_PREFIX = "docker-image://"
 _MAX_TAG_LENGTH = 128
@@ -117,10 +118,14 @@ class _Planner:
             waiting += settings.needed_services
             for other in settings.needed_services:
                 if "build" not in self._services.get(other, ()):
+                    sentence = (
+                        f"{other} is not a service with `build`: name an image as"
+                        " docker-image://NAME"
+                    )
+                    built = (key for key, one in self._services.items() if "build" in one)
                     raise WrongValue(
                         ("services", name, "build", "additional_contexts"),
-                        f"{other} is not a service with `build`: name an image as"
-                        " docker-image://NAME",
+                        with_suggestion(sentence, other, built),
                     )
 
     def add_base_images(self) -> None:

@@ -29,6 +29,7 @@ from shoal.cli.client.endpoint import (
 )
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.host_info import swarm_state
+from shoal.cli.client.near_names import suggest_arguments
 from shoal.cli.client.relay import relay
 from shoal.cli.client.revocation import check_not_revoked
 from shoal.cli.client.saved_clusters import SavedCluster
@@ -39,7 +40,7 @@ from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.routes.docker_routes import INFO
 from shoal.model.api.routes.shoal_routes import API_VERSIONS
-from shoal.model.errors import ErrorCode, FailedPrecondition, Unavailable
+from shoal.model.errors import ClusterError, ErrorCode, FailedPrecondition, Unavailable
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
 
@@ -97,7 +98,12 @@ def run_with_client(
         ) as client:
             if needs_manager:
                 await check_manager(client)
-            return await verb(client, arguments)
+            try:
+                with first_error():
+                    return await verb(client, arguments)
+            except ClusterError as error:
+                await suggest_arguments(client, error, arguments)
+                raise
 
     return run_command(main)
 

@@ -104,6 +104,7 @@ def _resolve(
         secret_files=tuple(
             s["file"] for s in merged.get("secrets", {}).values() if "file" in s
         ),
+        sources=reader.sources,
         unset=frozenset(reader.interpolator.unset),
         inactive_services={
             name: service for name, service in services.items() if name not in active

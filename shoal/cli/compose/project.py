@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from shoal.common.compose.source_lines import SourceLines
 from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 
@@ -55,6 +56,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         is_implied: there is no compose file, only a Dockerfile or a static site.
         written: the source files that managers store for the dashboard's editor.
         variables: what else managers need to interpolate those files again.
+        sources: where the values of `document` were written, for errors.
     """
 
     name: str
@@ -72,6 +74,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     is_implied: bool = False
     written: WrittenProject | None = None
     variables: ProjectVariables = ProjectVariables()
+    sources: SourceLines = msgspec.field(default_factory=SourceLines)
 
     @property
     def services(self) -> Mapping[str, Any]:

@@ -12,6 +12,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.hosts import LabelForecast, NodeLabels
 from shoal.model.api.routes.shoal_routes import NODE_LABEL_FORECAST
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.ingress.floating_ip import FLOATING_LABELS
 
 
@@ -48,10 +49,9 @@ async def _label(client: Client, arguments: argparse.Namespace) -> int:
     node = await inspect_node(client, arguments.node)
     own = node.spec.labels
     if missing := [key for key in arguments.removed if key not in own]:
-        raise InvalidArgument(
-            f"{node.name} has no label {missing[0]!r}; it has"
-            f" {printable(', '.join(sorted(own))) or 'none'}"
-        )
+        known = ", ".join(sorted(own)) or "none"
+        sentence = f"{node.name} has no label {missing[0]!r}; it has {known}"
+        raise InvalidArgument(printable(with_suggestion(sentence, missing[0], own)))
     labels = {key: own[key] for key in own if key not in arguments.removed} | wanted
     if labels != own:
         warnings = await _warnings(client, node, labels)

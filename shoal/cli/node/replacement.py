@@ -24,6 +24,7 @@ from shoal.cli.node.removal import forget_node
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import NODE_REMOVE
 from shoal.model.errors import ClusterError, FailedPrecondition, OutOfSequence
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.nodes import plugins
 
 _OWN_LABELS = "io.shoal."
@@ -114,7 +115,8 @@ def _nothing_to_replace(
             f" the one to replace: shoal node add --replace {example} {host}"
         )
     name = printable(named or recruit.facts.hostname)
-    return FailedPrecondition(f"the cluster has no node named {name}. {advice}")
+    sentence = with_suggestion(f"the cluster has no node named {name}", name, down)
+    return FailedPrecondition(f"{sentence}{'' if sentence.endswith('?') else '.'} {advice}")
 
 
 def _check_other_managers(nodes: Sequence[Node], replaced: set[str]) -> None:

@@ -7,7 +7,7 @@ known, and then merged.
 import copy
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from shoal.common.compose.file_paths import Directories
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.merging import merge_documents
+from shoal.common.compose.source_lines import Layer, SourceLines
 from shoal.model.apps.warnings import Notice
 from shoal.model.compose.domain_key import wire_path
 from shoal.model.compose.key_paths import (
@@ -27,9 +28,17 @@ from shoal.model.compose.key_paths import (
 )
 from shoal.model.compose.long_form import LONG_FORM, RESOURCE_KINDS
 from shoal.model.compose.yaml_documents import YamlDocument
+from shoal.model.formats.wording import with_suggestion
 
 _MAX_CHAIN, _MAX_INCLUDES = 32, 500
 _INCLUDED_KINDS = ("services", "jobs", "models", *RESOURCE_KINDS)
+
+
+class _Resolved(NamedTuple):
+    """A document in long syntax, and those of which it was merged."""
+
+    document: YamlDocument
+    layers: Sequence[Layer]
 
 
 class _Scope(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,7 +52,7 @@ class _Scope(msgspec.Struct, frozen=True, kw_only=True):
     directory: Path
     variables: Mapping[str, str]
     including: tuple[Path, ...] = ()
-    extended: dict[Path, YamlDocument] = {}
+    extended: dict[Path, _Resolved] = {}
 
 
 class Assembler:
@@ -55,27 +64,34 @@ class Assembler:
         self._reader = reader
         self._main = _Scope(directory=directory, variables=variables)
         self._includes = 0
+        self._sources = reader.sources = SourceLines()
 
     def assemble(self, files: Sequence[Path]) -> dict[str, Any]:
         """Return the merged document, or raise InvalidArgument with file and line."""
-        return self._project(files, self._main)
+        self._sources.merged = self._project(files, self._main)
+        return self._sources.merged
 
     def _project(self, files: Sequence[Path], scope: _Scope) -> dict[str, Any]:
         merged: dict[str, Any] = {}
         for file in files:
             for written in self._reader.documents(file):
-                document = self._long_form(written, scope.directory, scope)
+                first = len(self._sources.layers)
+                document, layer = self._long_form(written, scope.directory, scope)
                 document = self._with_includes(document, file, scope)
-                services = {
-                    name: self._service(document, name, scope, ())
-                    for name in document.content.get("services", ())
-                }
+                self._sources.layers.append(layer)
+                resolved = _Resolved(document, self._sources.layers[first:])
+                services = {}
+                for name in document.content.get("services", ()):
+                    bases = self._sources.bases.setdefault(name, [])
+                    services[name] = self._service(resolved, name, scope, (), bases)
                 content = document.content | {"services": services}
                 merged = merge_documents(merged, content, document.replaced)
         _bind_to_scope(merged, scope)
         return merged
 
-    def _long_form(self, document: YamlDocument, base: Path, scope: _Scope) -> YamlDocument:
+    def _long_form(
+        self, document: YamlDocument, base: Path, scope: _Scope
+    ) -> tuple[YamlDocument, Layer]:
         def warn(path: KeyPath, text: str) -> None:
             self._reader.warnings.append(
                 Notice(f"{format_path(path)}: {text}", document.position(path))
@@ -95,7 +111,8 @@ class Assembler:
             if service and service.get(key, "") is None
         ]
         replaced = [*map(wire_path, document.replaced), *cleared]
-        return replace(document, content=content, replaced=replaced)
+        layer = Layer(replace(document, content=written), content)
+        return replace(document, content=content, replaced=replaced), layer
 
     def _with_includes(self, document: YamlDocument, file: Path, scope: _Scope) -> YamlDocument:
         own = dict(document.content)
@@ -138,9 +155,15 @@ class Assembler:
         return files, _Scope(directory=directory, variables=variables, including=including)
 
     def _service(
-        self, document: YamlDocument, name: str, scope: _Scope, chain: tuple[str, ...]
+        self,
+        resolved: _Resolved,
+        name: str,
+        scope: _Scope,
+        chain: tuple[str, ...],
+        bases: list[tuple[str, Layer]],
     ) -> Any:
-        """Return a service with its `extends` resolved."""
+        """Return a service with its `extends` resolved, and add what it extends to `bases`."""
+        document = resolved.document
         service = dict(document.content["services"][name])
         extends = service.pop("extends", None)
         if extends is None:
@@ -151,24 +174,28 @@ class Assembler:
                 check_keys(extends, ("service", "file"))
                 _check_chain(chain)
                 file = extends.get("file")
-                other = self._extended_file(Path(file), scope) if file else document
-            if extends["service"] not in other.content.get("services", ()):
-                raise WrongValue(path, f"{other.file} has no service {extends['service']}")
-        base = copy.deepcopy(self._service(other, extends["service"], scope, chain))
+                other = self._extended_file(Path(file), scope) if file else resolved
+            base_name, known = extends["service"], other.document.content.get("services", ())
+            if base_name not in known:
+                sentence = f"{other.document.file} has no service {base_name}"
+                raise WrongValue(path, with_suggestion(sentence, base_name, known))
+        base = copy.deepcopy(self._service(other, base_name, scope, chain, bases))
+        bases += ((base_name, layer) for layer in other.layers)
         replaced = [keys for keys in document.replaced if keys[:2] == path[:2] and keys[2:]]
         merged = merge_documents(
             {"services": {name: base}}, {"services": {name: service}}, replaced
         )
         return merged["services"][name]
 
-    def _extended_file(self, file: Path, scope: _Scope) -> YamlDocument:
+    def _extended_file(self, file: Path, scope: _Scope) -> _Resolved:
         if file not in scope.extended:
-            merged = YamlDocument(file=self._reader.name(file))
+            merged, layers = YamlDocument(file=self._reader.name(file)), []
             for written in self._reader.documents(file):
-                document = self._long_form(written, file.parent, scope)
+                document, layer = self._long_form(written, file.parent, scope)
                 content = merge_documents(merged.content, document.content, document.replaced)
                 merged = replace(document, content=content)
-            scope.extended[file] = merged
+                layers.append(layer)
+            scope.extended[file] = _Resolved(merged, layers)
         return scope.extended[file]
 
 

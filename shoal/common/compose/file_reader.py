@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Protocol
 
 from shoal.common.compose.dotenv import parse_dotenv, parse_raw
+from shoal.common.compose.source_lines import SourceLines
 from shoal.model.apps.warnings import Notice
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import WrongValue
@@ -31,6 +32,7 @@ class FileReader:
         self.files = files
         self.interpolator = Interpolator()
         self.warnings: list[Notice] = []
+        self.sources = SourceLines()
         self._directory = directory
         self._documents: dict[Path, list[YamlDocument]] = {}
 
@@ -74,16 +76,10 @@ class FileReader:
         return {**found, **variables}
 
     @contextmanager
-    def with_positions(self, *documents: YamlDocument) -> Iterator[None]:
-        """Add file and line to a WrongValue, searching `documents` or else all files."""
+    def with_positions(self, document: YamlDocument | None = None) -> Iterator[None]:
+        """Add file and line to a WrongValue, in `document` or else in the merged project."""
         try:
             yield
         except WrongValue as error:
-            path = error.path
-            known = documents or [
-                document for file in self._documents.values() for document in file
-            ]
-            best = max(reversed(known), key=lambda each: len(each.known_part(path)))
-            raise InvalidArgument(
-                f"{best.position(path)}: {error}", field=error.field
-            ) from error
+            position = (document or self.sources).position(error.path)
+            raise InvalidArgument(f"{position}: {error}", field=error.field) from error

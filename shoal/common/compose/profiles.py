@@ -5,6 +5,7 @@ from typing import Any
 
 from shoal.model.compose.key_paths import WrongValue
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.formats.wording import with_suggestion
 
 
 def active_services(
@@ -19,7 +20,8 @@ def active_services(
     enabled = set(profiles)
     for name in named:
         if name not in services:
-            raise NotFound(f"no such service: {name}; the project has {', '.join(services)}")
+            sentence = f"no such service: {name}; the project has {', '.join(services)}"
+            raise NotFound(with_suggestion(sentence, name, services))
         if not _is_active(services[name], profiles):
             enabled.update(services[name]["profiles"])
     inactive = {

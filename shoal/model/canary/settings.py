@@ -12,6 +12,7 @@ import msgspec
 
 from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.formats.units import parse_duration
+from shoal.model.shoal_labels import unknown_label
 
 PREFIX = "io.shoal.release."
 SHARE_LABEL = f"{PREFIX}share"
@@ -80,7 +81,7 @@ _FIELDS = {
 def label_correction(name: str, text: str) -> str:
     """Return the error message for a label under `PREFIX`, or "" if it is valid."""
     if name not in _FIELDS:
-        return f"unknown label: {', '.join(_FIELDS)}"
+        return unknown_label(name, _FIELDS, PREFIX)
     try:
         _FIELDS[name][1](text)
     except ValueError as error:

@@ -7,6 +7,7 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.wording import with_suggestion
 
 T = TypeVar("T")
 KeyPath = tuple[str | int, ...]
@@ -42,7 +43,8 @@ def check_keys(entry: Mapping[str, Any], known: Collection[str]) -> None:
     """Raise ValueError for a key that is neither known nor an extension."""
     for key in entry:
         if key not in known and not key.startswith("x-"):
-            raise ValueError(f"unknown key {key}: use {', '.join(known)}")
+            sentence = f"unknown key {key}: use {', '.join(known)}"
+            raise ValueError(with_suggestion(sentence, key, known))
 
 
 class WithWarning(msgspec.Struct, frozen=True):

@@ -63,3 +63,14 @@ def ago(then: datetime, now: datetime) -> str:
 
 def utc_text(time: datetime) -> str:
     return f"{time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def with_suggestion(sentence: str, word: str, known: Iterable[str]) -> str:
+    """Add the closest of the names that the reader may see to an error about an unknown one.
+
+    >>> with_suggestion("no service wbe", "wbe", ["web"]), with_suggestion("no x", "x", ["web"])
+    ('no service wbe; did you mean web?', 'no x')
+    """
+    names = list(known)
+    hint = "" if word in names else did_you_mean(word, names)
+    return sentence if hint in sentence else f"{sentence.removesuffix('.')}; {hint}"

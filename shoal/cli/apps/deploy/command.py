@@ -138,13 +138,13 @@ async def deploy_folder(
     options = convert(arguments, DeployOptions, from_attributes=True)
     visit = await check_cluster(client, folder.directory, arguments)
     review = await _begin_review(client, folder, arguments)
-    with ExitStack() as last_words:
-        project = await _load(caller, folder, review, client, options, last_words)
+    with ExitStack() as at_end:
+        project = await _load(caller, folder, review, client, options, at_end)
         if options.dry_run:
             return await _dry_run(client, project, options)
         rollout = caller.rollout(client, project, options)
         if options.watch:
-            return await _deploy_and_watch(rollout, project, options, visit, last_words)
+            return await _deploy_and_watch(rollout, project, options, visit, at_end)
         async with review.claimed(rollout) if review else nullcontext():
             return await _deploy(rollout, project, options, visit)
 
@@ -166,9 +166,12 @@ async def _load(
     review: ReviewDeploy | None,
     client: Client,
     options: DeployOptions,
-    last_words: ExitStack,
+    at_end: ExitStack,
 ) -> Project:
-    """Return the project to deploy. Its warnings are printed when `last_words` is closed."""
+    """Return the project to deploy.
+
+    When `at_end` is closed, it prints the project's warnings, and adds lines to an error.
+    """
     app = review.existing_app if review else folder.name
     if not review:
         client.read_ahead(
@@ -178,9 +181,10 @@ async def _load(
         )
     async with noting_failure(client, app) if app and not options.dry_run else nullcontext():
         project = await (review or folder).load(client)
+        at_end.enter_context(project.sources.locating_errors())
         ignored = ignored_variables(project.environment, removes_orphans=options.remove_orphans)
         for warning in reversed(warning_notices((*project.warnings, *ignored))):
-            last_words.callback(warn, warning)
+            at_end.callback(warn, warning)
         project = caller.adapt(await _prepared(project, client, options))
         return await asyncio.to_thread(review.adapt, project) if review else project
 
@@ -222,8 +226,14 @@ async def _deploy(
     rollout: RolloutClient, project: Project, options: DeployOptions, visit: Visit | None = None
 ) -> int:
     client = rollout.client
+    rollout.creates_app = True
+
+    async def work() -> Verdict:
+        with project.sources.locating_errors():  # `report` prints the error itself
+            return await _build_and_apply(rollout, project, options)
+
     try:
-        status = await report(rollout, _build_and_apply(rollout, project, options))
+        status = await report(rollout, work())
     except (Exception, asyncio.CancelledError):
         if not rollout.is_stored:  # a stored rollout goes on, and may succeed
             await note_failed_deploy(client, project.name)
@@ -311,12 +321,12 @@ async def _deploy_and_watch(
     project: Project,
     options: DeployOptions,
     visit: Visit | None,
-    last_words: ExitStack,
+    at_end: ExitStack,
 ) -> int:
     async with noting_failure(rollout.client, project.name):
         rules = watch_rules(project, services_to_deploy(project, options))
     status = await _deploy(rollout, project, options, visit)
-    last_words.close()
+    at_end.close()
     return status or await _watch(rollout.client, project, options, rules)
 
 

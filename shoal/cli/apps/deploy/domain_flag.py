@@ -20,6 +20,7 @@ from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import VersionState
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY, with_flag_domain
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.formats.wording import with_suggestion
 from shoal.model.ingress.domain_label import parse_routes
 from shoal.model.shoal_labels import flag_domains
 
@@ -34,10 +35,9 @@ def parse_domain_flags(
     for flag in flags:
         service, name = flag.split("=", 1) if "=" in flag.partition("/")[0] else ("", flag)
         if service and service not in project.services:
-            raise InvalidArgument(
-                f"--domain {flag}: there is no service {service}, only"
-                f" {', '.join(project.services)}"
-            )
+            known = ", ".join(project.services)
+            sentence = f"--domain {flag}: there is no service {service}, only {known}"
+            raise InvalidArgument(with_suggestion(sentence, service, project.services))
         candidates = [service] if service else chosen or list(project.services)
         if name.lower() == _NONE:
             domains |= {candidate: [] for candidate in candidates}

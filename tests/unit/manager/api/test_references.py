@@ -87,4 +87,4 @@ async def test_misspelled_shoal_label_is_rejected(tmp_path: Path) -> None:
         body = {"Name": "one", "Data": "eA==", "Labels": {"shoal.replaced": "true"}}
         status, answer = await client.ask("POST", "/configs/create", body)
         assert status == 400
-        assert "unknown label: shoal.replace" in answer["message"]
+        assert "unknown label: did you mean shoal.replace?" in answer["message"]
