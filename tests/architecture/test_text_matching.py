@@ -50,9 +50,13 @@ NO_DECISIONS = {
         "shoal/common/masked_text.py",
     ),
     "it only avoids printing the same words twice": (
-        "shoal/cli/apps/progress/display.py:_only_counts_differ",
+        "shoal/cli/apps/progress/plain_lines.py",
         "shoal/cli/backup/replicated_volumes.py:_wait_for",
         "shoal/cli/cluster/progress.py:about",
+        "shoal/model/formats/wording.py:with_suggestion",
+    ),
+    "it only adds a file and a line to a message that begins with a key path": (
+        "shoal/common/compose/source_lines.py",
     ),
     "it rewords advice for a git job, which cannot run `docker login`": (
         "shoal/cli/git_job/deploy.py:_failure",

@@ -43,12 +43,14 @@ from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import WAKE_SECONDS, is_job
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
+from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.validate.spec_errors import plain_sentence
 
+_NAMED = 3
 _AWAITED = {
     Condition.STARTED: "start",
     Condition.HEALTHY: "be healthy",
@@ -278,18 +280,20 @@ class ServiceDecider:
 
     def _may_begin(self, others: Peers, running_peers: Container[str]) -> bool:
         """Whether the `depends_on` conditions are met; unchanged services wait too."""
-        awaited: list[str] = []
+        awaited: dict[str, list[str]] = {}
         for dependency in self._planned.depends_on:
             other = others[dependency.service]
             if other.phase is Phase.WAITING and dependency.service in running_peers:
                 continue  # the other member cannot stop before this one is back
             if other.phase is not Phase.FAILED:
-                awaited += filter(None, [self.awaited(dependency, others)])
+                if what := self.awaited(dependency, others):
+                    awaited.setdefault(what, []).append(other.name)
             elif dependency.required and self._needs(dependency, other):
                 self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
-            self.wait_for(", ".join(awaited))
+            waits = (what.format(first_names(names, _NAMED)) for what, names in awaited.items())
+            self.wait_for(", ".join(waits))
         return not awaited
 
     def _needs(self, dependency: Dependency, other: "ServiceDecider") -> bool:
@@ -306,18 +310,18 @@ class ServiceDecider:
         return is_off and (is_about_job or (is_absent and not self._at.rollout.only_starts))
 
     def awaited(self, dependency: Dependency, others: Peers) -> str:
-        """Return what a dependency has yet to do; "" if nothing, or if it has failed."""
+        """Return what a dependency `{}` has yet to do; "" if nothing, or if it has failed."""
         other = others[dependency.service]
         if other.is_done:
             return ""
         if other.phase is Phase.HELD and self._goes_before_promotion():
             return ""  # the old version of the other service is running
         if dependency.service in self._planned.order.providers:
-            return f"{other.name} to be ready"
+            return "{} to be ready"
         if not (other.meets(dependency.condition) or self._may_join(other)):
-            return f"{other.name} to {_AWAITED[dependency.condition]}"
+            return f"{{}} to {_AWAITED[dependency.condition]}"
         if self._would_reach_old_task(other):
-            return f"the old tasks of {other.name} to stop"
+            return "the old tasks of {} to stop"
         return ""
 
     def _would_reach_old_task(self, other: "ServiceDecider") -> bool:

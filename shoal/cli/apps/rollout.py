@@ -29,10 +29,19 @@ from shoal.model.api.apps.deploys import (
     Verdict,
 )
 from shoal.model.api.routes.route import Route
-from shoal.model.api.routes.shoal_routes import APP_DEPLOY, APP_RESTART, APP_ROLLBACK, APP_STOP
+from shoal.model.api.routes.shoal_routes import (
+    APP_DEPLOY,
+    APP_RESTART,
+    APP_ROLLBACK,
+    APP_SCALE,
+    APP_STOP,
+)
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.apps.warnings import is_downtime, is_warning, warning_of
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+
+_WARN_FIRST = (APP_STOP, APP_RESTART, APP_SCALE)
+"""These warn of what they are about to do, so their warnings do not wait for the result."""
 
 
 def add_skip_data_check(parser: argparse.ArgumentParser) -> None:
@@ -90,6 +99,7 @@ class RolloutClient:
 
     `is_stored` is set once the manager has said that it finishes without the client. `warnings`
     collects the notices that are printed after the result, and `outcome` is that result.
+    A command that `creates_app` sets that, since an unknown name is then no mistake.
     `confirmed` and `request_id` are those of the request; by default the ID is a new one.
     """
 
@@ -100,11 +110,13 @@ class RolloutClient:
         self.app = app
         self.has_begun = False
         self.is_stored = False
+        self.creates_app = False
         self.warnings: list[str] = []
         self.outcome: Verdict | ClusterError = Unavailable("the rollout has not ended")
         self.request_id = ""
         self.confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()
+        self._warned: set[str] = set()
         self._follower = Follower()
         self._is_asking = False
 
@@ -177,6 +189,14 @@ class RolloutClient:
             raise
 
     async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
+        if route is APP_SCALE and self.confirmed is None:
+            # Nobody is asked, but the risks are printed before the replicas change.
+            last = await self._send(route, replace(request, confirmed=()), display)
+            if last.verdict is not None:
+                return last.verdict
+            for risk in last.unconfirmed:
+                self._warned.add(risk.warning)
+                display.note(risk.warning)
         for rounds_left in reversed(range(MAX_CONFIRMATIONS + 1)):
             if "confirmed" in request.__struct_fields__:
                 request = replace(request, confirmed=self.confirmed)
@@ -220,13 +240,12 @@ class RolloutClient:
                     display.update(event.progress)
                     if event.progress.kind in ("backup", "data") and not event.progress.done:
                         copies.is_wanted.set()
-                # A stop or restart warns of what it is about to do, so that comes first.
                 if is_downtime(event.notice):
                     current_result().warnings.append(warning_of(event.notice))
                     display.note(event.notice)
-                elif is_warning(event.notice) and route not in (APP_STOP, APP_RESTART):
+                elif is_warning(event.notice) and route not in _WARN_FIRST:
                     self.warnings.append(event.notice)
-                elif event.notice:
+                elif event.notice and event.notice not in self._warned:
                     display.note(event.notice)
         raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 

@@ -19,7 +19,6 @@ from shoal.model.api.apps.deploys import (
     AppStatus,
     DeployEvent,
     DeployRequest,
-    Progress,
     ServiceFailure,
     ServiceStatus,
     Verdict,
@@ -254,18 +253,3 @@ async def test_failure_of_an_unwatched_rollout_is_shown(client, router, capsys):
     (line,) = capsys.readouterr().out.splitlines()
     assert line.startswith("The deploy of version 7 failed ")
     assert line.endswith(": web: 4 of 9 failed")
-
-
-def test_plain_progress_has_a_canary_s_counts_every_few_seconds(capsys, monkeypatch):
-    display = PlainDisplay()
-    for second in range(9):
-        monkeypatch.setattr(
-            "shoal.cli.apps.progress.display.monotonic", lambda second=second: second
-        )
-        detail = f"{10 if second < 7 else 50}%, new: 0 of {second} failed"
-        display.update(Progress(kind="service", name="web", state="Canary", detail=detail))
-    assert [line.split()[-2] for line in capsys.readouterr().err.splitlines()] == [
-        "0",
-        "5",
-        "7",
-    ]

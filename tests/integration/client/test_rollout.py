@@ -19,6 +19,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps.deploys import AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.routes.shoal_routes import APP_SCALE
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.git.jobs import DeployCommit
@@ -194,3 +196,27 @@ async def test_risks_that_keep_changing_end_the_command(
     with pytest.raises(FailedPrecondition, match="different after each confirmation"):
         await RolloutClient(client, "shop").run(DeployRequest(document={}), PlainDisplay())
     assert len(asked) == MAX_CONFIRMATIONS
+
+
+async def test_scale_warns_before_it_is_carried_out(
+    client: Client, router: Router, capsys
+) -> None:
+    risk = RiskyChange(kind=RiskKind.VOLUME_SHARED, service="db", message="they share files")
+    verdict = Verdict(succeeded=True, changed=True, summary="", status=AppStatus(name="shop"))
+    printed_before: list[str] = []
+
+    async def scale(call: Call) -> web.StreamResponse:
+        request, stream = await call.body(ScaleRequest), await call.stream("application/json")
+        if request.confirmed is not None:
+            await stream.json(DeployEvent(unconfirmed=(risk,)))
+            return stream.response
+        printed_before.append(capsys.readouterr().err)
+        await stream.json(DeployEvent(notice=risk.warning))
+        await stream.json(DeployEvent(verdict=verdict))
+        return stream.response
+
+    router.add("POST", APP_SCALE.path(app="shop"), scale)
+    rollout = RolloutClient(client, "shop", yes=True)
+    assert await report(rollout, rollout.follow(APP_SCALE, ScaleRequest(), PlainDisplay())) == 0
+    assert printed_before == ["warning: they share files\n"]
+    assert "warning" not in capsys.readouterr().err

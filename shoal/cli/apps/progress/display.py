@@ -1,17 +1,17 @@
 """Shows progress on stderr: redrawn in place on a terminal, otherwise line by line."""
 
+import asyncio
 import os
-import re
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
 from typing import Protocol
 
-from shoal.cli.apps.progress.display_text import plain_text, subject
-from shoal.common.clock import monotonic
+from shoal.cli.apps.progress.display_text import plain_text
+from shoal.cli.apps.progress.plain_lines import PlainLines
 from shoal.model.api.apps.deploys import Progress
 
-_COUNTS_SECONDS = 5
+_SUMMARY_SECONDS = 5
 
 
 class Display(Protocol):
@@ -65,7 +65,8 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
 
         display = terminal_display(title)
     if display is None:
-        yield PlainDisplay()
+        with closing(PlainDisplay()) as plain:
+            yield plain
         return
     with display.live:
         try:
@@ -75,22 +76,31 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
 
 
 class PlainDisplay:
-    """Line-by-line progress, for CI logs and pipes. A canary's counts are thinned out."""
+    """Line-by-line progress, for CI logs and pipes. `PlainLines` chooses the lines."""
 
     def __init__(self) -> None:
-        self._last: dict[tuple[str, str], tuple[Progress, float]] = {}
+        self._lines = PlainLines()
+        self._timer: asyncio.TimerHandle | None = None
 
     def update(self, progress: Progress) -> None:
-        key, now = (progress.kind, progress.name), monotonic()
-        last, shown_at = self._last.get(key, (None, now))
-        is_recent = now - shown_at < _COUNTS_SECONDS
-        if last == progress or (last and is_recent and _only_counts_differ(last, progress)):
-            return
-        self._last[key] = progress, now
-        say(f" {subject(progress)}  {progress.state}  {progress.detail}")
+        if line := self._lines.add(progress):
+            say(line)
+        if self._lines.holds_rows and self._timer is None:
+            self._timer = asyncio.get_running_loop().call_later(_SUMMARY_SECONDS, self._sum_up)
+
+    def close(self) -> None:
+        """Print what is still held back, so that the log ends with the last known states."""
+        self._sum_up()
+
+    def _sum_up(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        for line in self._lines.summary():
+            say(line)
 
     def discard(self, kind: str, name: str) -> None:
-        self._last.pop((kind, name), None)
+        self._lines.discard(kind, name)
 
     def output(self, name: str, line: str) -> None:
         say(f"   {name} | {line}")
@@ -99,9 +109,5 @@ class PlainDisplay:
         say(text)
 
     def paused(self) -> AbstractContextManager[None]:
+        self._sum_up()
         return nullcontext()
-
-
-def _only_counts_differ(one: Progress, other: Progress) -> bool:
-    before, after = (re.sub(r"\d+ of \d+", "", row.detail) for row in (one, other))
-    return one.state == other.state == "Canary" and before == after

@@ -1,5 +1,6 @@
 """Progress fits the terminal, and container and build output is shown as plain text."""
 
+import asyncio
 import io
 
 import pytest
@@ -70,3 +71,56 @@ def test_text_of_a_container_starts_no_line_and_keeps_its_prefix(capsys, separat
     prefixes = ["note: ", "   web | ", " Service web  Error  ", "", "  | "]
     assert [line.partition("loading")[0] for line in lines] == prefixes
     assert all(line.isprintable() and line.endswith("Deployed") for line in lines if line)
+
+
+def row(name: str, state: str, detail: str = "", **more: bool) -> Progress:
+    return Progress(kind="service", name=name, state=state, detail=detail, **more)
+
+
+async def test_plain_progress_prints_each_state_of_a_service_once(capsys) -> None:
+    with open_display("Deploying", "plain") as display:
+        display.update(row("web", "Waiting"))
+        display.update(row("web", "Waiting", "for db to start"))
+        for detail in ("0/1, assigned", "0/1, preparing", "0/1, starting", "1/1"):
+            display.update(row("web", "Starting", detail))
+        display.update(row("web", "Started", "1/1", done=True))
+    assert capsys.readouterr().err.splitlines() == [
+        " Service web  Starting  0/1, assigned",
+        " Service web  Started  1/1",
+    ]
+
+
+async def test_plain_progress_prints_each_trouble_at_once_but_only_once(capsys) -> None:
+    first, second = (f"0/1, restarting: exited with status {code}" for code in (1, 137))
+    with open_display("Deploying", "plain") as display:
+        display.update(row("web", "Waiting", "the port is in use"))
+        for detail in ("0/1", first, "0/1, starting", first, second):
+            display.update(row("web", "Starting", detail))
+        display.update(row("web", "Error", second, done=True, failed=True))
+        details = [line.split("  ")[-1] for line in capsys.readouterr().err.splitlines()]
+    assert details == ["the port is in use", "0/1", first, second, second]
+
+
+@pytest.mark.looptime
+async def test_plain_progress_names_a_lasting_wait_once_for_all_services(capsys) -> None:
+    with open_display("Deploying", "plain") as display:
+        for name in "abcdefg":
+            display.update(row(name, "Waiting", "for db to start"))
+        await asyncio.sleep(60)
+        assert capsys.readouterr().err == (
+            " Services a, b, c, d, e and 2 more  Waiting  for db to start\n"
+        )
+        for name in "abcdef":
+            display.update(row(name, "Started", done=True))
+        await asyncio.sleep(6)
+        assert capsys.readouterr().err.endswith(" Service g  Waiting  for db to start\n")
+
+
+@pytest.mark.looptime
+async def test_plain_progress_has_a_canary_s_counts_every_few_seconds(capsys) -> None:
+    with open_display("Deploying", "plain") as display:
+        for count in range(8):
+            detail = f"{10 if count < 7 else 50}%, new: 0 of {count} failed"
+            display.update(row("web", "Canary", detail))
+            await asyncio.sleep(1.1)
+    assert [line.split()[-2] for line in capsys.readouterr().err.splitlines()] == list("057")
