@@ -112,6 +112,34 @@ def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
 
 
 @pytest.mark.release
+def test_detached_commands_go_on_after_their_client(shoal):
+    late = "until test -e /data/go; do sleep 0.2; done; echo $0 > /data/$0"
+    shoal("exec", "-d", "--index", "1", "db", "sh", "-c", late, "exec")
+    name = shoal.run("run", "-d", "--no-deps", "db", "sh", "-c", late, "run").stdout
+    shoal("exec", "db", "touch", "/data/go")
+    shoal.until("exec", "db", "cat", "/data/exec", "/data/run", text="exec\nrun\n")
+    shoal.cluster.docker("m1", "service", "rm", name.decode().strip())
+    assert "not found" in shoal("exec", "-d", "db", "missing", status=1)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [
+        ("history dialy", "daily"),
+        ("rollback dialy", "daily"),
+        ("ps dialy/web", "daily"),
+        ("exec wbe true", "web"),
+        ("node activate w11", "w1"),
+        ("volume rm dtaa", "data"),
+        ("volume move daily/dtaa --to m1", "daily_data"),
+    ],
+)
+def test_mistyped_name_suggests_the_near_one(shoal, line, meant):
+    assert f"did you mean {meant}?" in shoal(*line.split(), status=1)
+
+
+@pytest.mark.release
 def test_run_loses_no_output_when_the_reader_is_slow(shoal):
     size = 24 << 20
     command = f"head -c {size} /dev/zero"

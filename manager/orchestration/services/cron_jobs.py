@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from manager.orchestration.job_history.recording import recording_start
 from manager.orchestration.services.stopped_services import stop_slots
 from manager.orchestration.tasks.clock_skew import is_before_correction
-from manager.orchestration.tasks.cron_schedules import next_run, tasks_in_progress
+from manager.orchestration.tasks.cron_schedules import NICKNAMES, next_run, tasks_in_progress
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import awaits_reboot
 from manager.state.lifecycle.restores import has_services_stopped_by_restore
@@ -101,7 +101,7 @@ def why_never_due(schedule: str, now: datetime) -> str:
         due = next_run(schedule, now)
     except ValueError as error:
         word = "".join(schedule.split()[-1:])
-        hint = did_you_mean(word, _NICKNAMES) or _WANTED
+        hint = did_you_mean(word, NICKNAMES) or _WANTED
         return f"{shown} is not a valid cron schedule ({error}): {hint}"
     return f"{shown} is never due: {_WANTED}" if due is None else ""
 

@@ -11,7 +11,7 @@ from shoal.model.objects import Service, Task
 
 _LONGEST_ZONE = 64
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
-_NICKNAMES = {
+NICKNAMES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
     "@midnight": "0 0 * * *",
@@ -46,7 +46,7 @@ def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
     # one very long.
     fields = (",".join(dict.fromkeys(field.split(","))) for field in text.split())
     try:
-        times = CronSim(_NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))
+        times = CronSim(NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))
     except CronSimError as error:
         raise ValueError(str(error)) from error
     return (due.astimezone(after.tzinfo) for due in times)

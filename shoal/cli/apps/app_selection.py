@@ -23,7 +23,9 @@ def app_name(text: str) -> str:
     return text
 
 
-def add_app_argument(parser: argparse.ArgumentParser, *, short: bool = True) -> None:
+def add_app_argument(
+    parser: argparse.ArgumentParser, *, short: bool = True, text: str = ""
+) -> None:
     """Add `--app`, and `-a` if `short`. A command may add it to its subcommands too."""
     parser.add_argument(
         *(("-a", "--app") if short else ("--app",)),
@@ -31,7 +33,7 @@ def add_app_argument(parser: argparse.ArgumentParser, *, short: bool = True) -> 
         metavar="APP",
         type=app_name,
         default=argparse.SUPPRESS,
-        help=f"the app (default: {APP_VARIABLE}, or the project in this directory)",
+        help=text or f"the app (default: {APP_VARIABLE}, or the project in this directory)",
     )
 
 

@@ -9,7 +9,7 @@ from shoal.model.api.apps.deploys import AppStatus, Plan, PlannedChange, Service
 from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.formats.wording import counted
 
-_JOB_STATES = ("scheduled", "completed")
+JOB_STATES = ("scheduled", "completed")
 """Such a service needs no running task, so it is not among an app's replicas."""
 
 
@@ -26,7 +26,7 @@ def print_apps(apps: Sequence[AppStatus], state_of: Callable[[AppStatus], str]) 
     has_reviews = any(app.review for app in apps)
 
     def row(app: AppStatus) -> tuple[str, ...]:
-        lasting = [service for service in app.services if service.state not in _JOB_STATES]
+        lasting = [service for service in app.services if service.state not in JOB_STATES]
         running = sum(service.running for service in lasting)
         desired = sum(service.desired for service in lasting)
         cells = app.name, str(app.version), f"{running}/{desired}", state_of(app)

@@ -2,11 +2,13 @@
 
 import argparse
 import sys
+from collections import defaultdict
+from collections.abc import Sequence
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
-from shoal.cli.apps.listings import print_apps, print_services, with_lag
+from shoal.cli.apps.listings import JOB_STATES, print_apps, print_services, with_lag
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import (
@@ -24,7 +26,9 @@ from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.autoscaling.records import KEPT_CHANGES
-from shoal.model.formats.wording import ago, utc_text
+from shoal.model.formats.wording import ago, first_names, utc_text
+
+_NAMED = 2
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -33,7 +37,13 @@ def add_commands(commands: Subcommands) -> None:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("target", nargs="?", type=target_name, metavar="APP[/SERVICE]")
+    parser.add_argument(
+        "target",
+        nargs="?",
+        type=target_name,
+        metavar="APP[/SERVICE]",
+        help="without it or --app, all apps are listed, also in a project's directory",
+    )
     parser.add_argument(
         "-a",
         "--all",
@@ -41,7 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="include exited tasks and apps without services",
     )
     add_json_argument(parser, "print the apps or services as JSON")
-    add_app_argument(parser, short=False)
+    add_app_argument(parser, short=False, text="show this app's services and tasks")
     set_action(parser, _show)
 
 
@@ -66,8 +76,21 @@ async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
+def state_summary(services: Sequence[ServiceStatus]) -> str:
+    """Return an app's state: the services that need attention by name, failing ones first."""
+    names = defaultdict[str, list[str]](list)
+    for service in sorted(services, key=lambda service: service.state != "failing"):
+        names[short_state(service)].append(service.name)
+    lasting = [state for state in names if state not in JOB_STATES]
+    if len(names) == 1 or lasting in ([], ["running"], ["stopped"]):
+        return ", ".join(lasting or sorted(names))
+    parts = [f"{s} ({first_names(names[s], _NAMED)})" for s in lasting if s != "running"]
+    running = [f"{len(names['running'])} running"] if "running" in lasting else []
+    return ", ".join((*parts, *running))
+
+
 def _states(app: AppStatus) -> str:
-    states = ", ".join(sorted({short_state(service) for service in app.services}))
+    states = state_summary(app.services)
     if runs := [service.next_run for service in app.services if service.next_run]:
         states += f"; next run at {utc_text(min(runs))}"
     return with_lag(states or "no services", app)

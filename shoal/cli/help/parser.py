@@ -2,6 +2,7 @@
 
 import argparse
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Any, NoReturn
 
 from typing_extensions import override
@@ -10,7 +11,7 @@ from shoal.cli.help.examples import examples_of
 from shoal.cli.help.layout import Groups, command_help, connection_help, overview, summaries
 from shoal.cli.help.opposites import are_opposites
 from shoal.cli.help.spellings import other_names
-from shoal.cli.help.synonyms import SYNONYMS
+from shoal.cli.help.synonyms import COMPOSE_FLAGS, SYNONYMS
 from shoal.common.error_text import printable_lines
 from shoal.model.formats.wording import did_you_mean
 
@@ -25,6 +26,7 @@ _RELEASED_FIRST = {
     "shoal cp": {"--app"},
     "shoal deploy": {"--context", "--dry-run", "--no-cache", "--remove-orphans", "--watch"},
     "shoal env ls": {"--reveal"},
+    "shoal exec": {"--interactive"},
     "shoal host": {
         "--config",
         "--data-path-address",
@@ -49,6 +51,7 @@ class Parser(argparse.ArgumentParser):
     """The parser of `shoal`, and through `add_subparsers` that of each subcommand."""
 
     groups: Groups | None = None
+    _words: Sequence[str] = ()
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -76,6 +79,7 @@ class Parser(argparse.ArgumentParser):
 
     def parse(self, words: Sequence[str]) -> argparse.Namespace:
         """Like `parse_args`, but an unknown argument is reported by the command that got it."""
+        arguments: argparse.Namespace
         arguments, unknown = self.parse_known_args(words)
         if unknown:
             command = self
@@ -94,6 +98,13 @@ class Parser(argparse.ArgumentParser):
         """Return the list of all commands, and the connection flags of `connected`."""
         commands = overview(self, self.groups or {}, everything=True)
         return f"{commands}\n{connection_help(connected)}"
+
+    @override
+    def parse_known_args(
+        self, args: Any = None, namespace: Any = None
+    ) -> tuple[Any, list[str]]:
+        self._words = args or ()
+        return super().parse_known_args(args, namespace)
 
     @override
     def format_help(self) -> str:
@@ -123,7 +134,14 @@ class Parser(argparse.ArgumentParser):
 
     @override
     def _get_values(self, action: argparse.Action, arg_strings: list[str]) -> Any:
-        values = super()._get_values(action, arg_strings)
+        try:
+            values = super()._get_values(action, arg_strings)
+        except argparse.ArgumentError:
+            # The value of an unknown flag, as in `-p 80:80`, is taken for the next argument.
+            for flag, word in pairwise(self._words):
+                if [word] == arg_strings and self._instead_of(flag):
+                    self._reject([flag])
+            raise
         if isinstance(action, argparse._SubParsersAction):  # commands see no hidden name
             values[0] = self._by_any_name[values[0]].prog.rpartition(" ")[2]
         return values
@@ -140,12 +158,16 @@ class Parser(argparse.ArgumentParser):
         word = unknown[0].partition("=")[0]
         if word.startswith("-"):
             flags = [flag.lstrip("-") for flag in self._option_string_actions if flag[1] == "-"]
-            hint = did_you_mean(word.lstrip("-"), flags, prefix="--", unless=are_opposites)
+            close = did_you_mean(word.lstrip("-"), flags, prefix="--", unless=are_opposites)
+            hint = self._instead_of(word) or close
             message = f"unrecognized option {word}"
         else:
             hint = self._synonym("WORD")
             message = f"unrecognized arguments: {' '.join(unknown)}"
         self.error("; ".join(filter(None, (message, hint))))
+
+    def _instead_of(self, flag: str) -> str:
+        return COMPOSE_FLAGS.get(f"{self.prog} {flag}".removeprefix("shoal "), "")
 
     def _synonym(self, word: str) -> str:
         command = SYNONYMS.get(f"{self.prog} {word}".removeprefix("shoal ").lower())

@@ -2,6 +2,7 @@
 
 import argparse
 import sys
+from collections import defaultdict
 from collections.abc import Sequence
 
 from shoal.cli.client.api import Client
@@ -14,9 +15,12 @@ from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
 from shoal.model.api.routes.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
+from shoal.model.apps.risks import RiskKind
 from shoal.model.states import Availability
+from shoal.model.stored_causes import Why, parse_cause
 
 _WAIT_SECONDS = 600.0
+_PINNED_BY_DATA = (Why.WAITS_FOR_VOLUME, Why.WAITS_FOR_PATH)
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -48,6 +52,7 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     forecast = await client.get(path, HostForecast, query={"event": "drain"})
     if forecast.services:
         print_table(("SERVICE", "TASKS", "EFFECT"), map(_row, forecast.services))
+        _print_obstacles(forecast)
         sys.stdout.flush()
     node = await inspect_node(client, arguments.node)
     if node.manager_status and (note := quorum_note(node, await list_nodes(client))):
@@ -110,10 +115,22 @@ async def set_availability(client: Client, node: str, availability: Availability
     await client.send("POST", NODE_SET_AVAILABILITY.path(id=node), body=body)
 
 
+def _print_obstacles(forecast: HostForecast) -> None:
+    """Say why tasks cannot move, once for each reason, unless a warning says the same."""
+    warned = {risk.service for risk in forecast.risks if risk.kind == RiskKind.DRAIN}
+    names = defaultdict[str, list[str]](list)
+    for service in forecast.services:
+        is_pinned = parse_cause(service.reason).kind in _PINNED_BY_DATA
+        if service.unplaced and not (is_pinned and service.name in warned):
+            names[service.reason].append(service.name)
+    for reason, services in names.items():
+        print(printable(f"Cannot move {', '.join(services)}: {reason}"))
+
+
 def _row(service: ServiceForecast) -> tuple[str, str, str]:
     effects = [f"{count} to {node}" for node, count in service.moves.items()]
     if service.unplaced:
-        effects.append(f"{service.unplaced} cannot move: {service.reason}")
+        effects.append(f"{service.unplaced} cannot move")
     effects = effects or ["not replaced"]
     if service.gap:
         effects.insert(

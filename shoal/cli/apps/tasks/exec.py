@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.targets import (
+    find_service,
     qualified_service,
     target_name,
 )
@@ -26,6 +27,7 @@ from shoal.cli.client.command import expect_connections
 from shoal.cli.subcommands import set_action
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.errors import Unavailable
+from shoal.model.formats.numbers import parse_integer_in_range
 
 
 class _Created(Struct, frozen=True, rename="pascal"):
@@ -39,6 +41,8 @@ class _Ended(Struct, frozen=True, rename="pascal"):
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add_process_arguments(parser)
+    add("--index", type=_slot, default=0, metavar="N", help="the replica, like SERVICE.N")
+    add("--privileged", action="store_true", help="give the command all capabilities")
     add_app_argument(parser)
     set_action(parser, _execute, prepare=choose_tty)
     expect_connections(parser, 2)  # the process's streams, then its exit status
@@ -48,8 +52,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     ).required = False
 
 
+def _slot(text: str) -> int:
+    if (slot := parse_integer_in_range(text, 1, (1 << 31) - 1)) is None:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a replica's number, such as 2")
+    return slot
+
+
 async def _execute(client: Client, arguments: argparse.Namespace) -> int:
-    name = await qualified_service(client, arguments, arguments.target)
+    if arguments.index:
+        app, service = await find_service(client, arguments, arguments.target)
+        name = f"{app}/{service.name}.{arguments.index}"
+    else:
+        name = await qualified_service(client, arguments, arguments.target)
     container = best_replica(await service_replicas(client, name)).container_id
     config = {
         "Cmd": arguments.program or ["sh"],
@@ -57,12 +71,16 @@ async def _execute(client: Client, arguments: argparse.Namespace) -> int:
         "User": arguments.user,
         "WorkingDir": arguments.workdir,
         "Tty": arguments.tty,
-        "AttachStdin": arguments.interactive,
-        "AttachStdout": True,
-        "AttachStderr": True,
+        "Privileged": arguments.privileged,
+        "AttachStdin": arguments.interactive and not arguments.detach,
+        "AttachStdout": not arguments.detach,
+        "AttachStderr": not arguments.detach,
     }
     created = await client.call("POST", f"/containers/{container}/exec", _Created, body=config)
     path = f"/exec/{created.id}"
+    if arguments.detach:
+        await client.send("POST", f"{path}/start", body={"Detach": True, "Tty": arguments.tty})
+        return 0
     start = {"Tty": arguments.tty, "ConsoleSize": window() if arguments.tty else None}
     async with client.hijack(f"{path}/start", body=start) as streams:
         await copy_streams(client, path, streams, arguments)

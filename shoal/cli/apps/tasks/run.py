@@ -10,6 +10,7 @@ from typing import Any
 
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.targets import find_service, target_name
+from shoal.cli.apps.tasks.detached_run import run_detached
 from shoal.cli.apps.tasks.run_events import until_created
 from shoal.cli.apps.tasks.terminal import (
     add_process_arguments,
@@ -41,7 +42,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_process_arguments(parser)
     add("--entrypoint", metavar="COMMAND", help='replace the entrypoint; "" removes it')
     add("--no-volumes", action="store_true", help="do not mount the service's data")
-    add("--rm", action="store_true", help=argparse.SUPPRESS)  # Compose's flag; always the case
+    # Flags of Compose that ask for what is always the case.
+    add("--rm", "--no-deps", "--quiet-pull", action="store_true", help=argparse.SUPPRESS)
     add_app_argument(parser)
     set_action(parser, _run, prepare=choose_tty)
     add("target", type=target_name, metavar="SERVICE")
@@ -72,7 +74,16 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
         workdir=arguments.workdir,
         tty=arguments.tty,
         no_volumes=arguments.no_volumes,
+        detach=arguments.detach,
     )
+    if arguments.detach:
+        return await run_detached(client, app, request)
+    return await _run_attached(client, app, request, arguments)
+
+
+async def _run_attached(
+    client: Client, app: str, request: RunRequest, arguments: argparse.Namespace
+) -> int:
     async with (
         client.stream("POST", APP_RUN.path(app=app), body=request) as chunks,
         # No timeout: a pager that does not read blocks this process, for any time.

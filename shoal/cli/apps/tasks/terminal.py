@@ -42,10 +42,15 @@ def add_process_arguments(parser: argparse.ArgumentParser) -> None:
         help="allocate a TTY (default in a terminal)",
     )
     add("-T", "--no-tty", dest="tty", action="store_false", help="do not allocate a TTY")
+    add("--no-TTY", dest="tty", action="store_false", help=argparse.SUPPRESS)  # as in Compose
+    add("-d", "--detach", action="store_true", help="start the command, and do not wait for it")
 
 
 def choose_tty(arguments: argparse.Namespace) -> None:
     """Set `arguments.tty` if no flag has."""
+    if arguments.detach:
+        arguments.tty = bool(arguments.tty)
+        return
     is_terminal = os.isatty(_STDIN) and sys.stdout.isatty()
     if arguments.tty and not is_terminal:
         raise InvalidArgument("input or output is not a terminal: leave out -t")

@@ -5,9 +5,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from shoal.cli.apps.tasks.detached_run import _until_begun
 from shoal.cli.apps.tasks.forward import _Forwarder
 from shoal.cli.apps.tasks.live_replicas import best_replica, service_replicas
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import Reminder
 from shoal.cli.cp.volume_files import _wait_for_removal
 from shoal.model.access.api import Invitation
 from shoal.model.api.apps.deploys import (
@@ -27,6 +29,7 @@ from shoal.model.api.apps.domains import (
     DomainStatus,
 )
 from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
+from shoal.model.api.apps.lifecycle import RunEvent
 from shoal.model.api.definition_restore import DefinitionDeploy, DefinitionRestorePlan
 from shoal.model.api.dns import AddedNames, DnsStatus, NameStatus, ZoneStatus
 from shoal.model.api.hosts import HostForecast, Inventory
@@ -189,6 +192,14 @@ APPS = [
             docker.TASK_LIST: ([task_json("starting")], [task_json("running")]),
         },
         steps=_wake,
+    ),
+    Row(
+        "run --detach",
+        None,
+        {docker.TASK_INSPECT: (task_json("preparing"), task_json("running"))},
+        steps=lambda client: _until_begun(
+            client, RunEvent(id="s", name="run", task_id="t"), Reminder()
+        ),
     ),
     Row("forward", None, {docker.TASK_LIST: (MOVED[:1], MOVED)}, steps=_forward_to_next_task),
     Row(

@@ -193,3 +193,12 @@ async def test_drain_prints_the_downtime_of_a_service(
         assert await drain(client, "--dry-run", WORKER) == 0
     (row,) = (line for line in capsys.readouterr().out.splitlines() if line.startswith("web "))
     assert row.split(None, 2)[2].startswith(effect)
+
+
+async def test_dry_run_gives_the_reason_below_a_short_table(tmp_path: Path, capsys) -> None:
+    placement = Placement(constraints=("node.hostname==w1",))
+    async with web_on_worker(tmp_path, placement) as (_, client):
+        assert await drain(client, "w1", "--dry-run") == 0
+    *_, row, reason, _ = capsys.readouterr().out.splitlines()
+    assert row.endswith("; 1 cannot move")
+    assert reason.startswith("Cannot move web: no suitable node")
