@@ -59,11 +59,19 @@ class ImageStore(LocalImages):
         self.puller = Puller(self.registries, self._downloads, self._blobs, self.trust)
         self.other_hosts = OtherHosts(find_cluster)
 
-    async def disk_usage(self) -> DiskUsage:
-        """Measure all images but those of plugins, also those that only a container keeps."""
+    def layer_directories(self) -> dict[str, Path]:
+        """Return the directory of each layer of the listed images, by diff id."""
+        layers = self._content.layers
+        return {layer: layers.path(layer) for image in self.list() for layer in image.layers}
+
+    async def disk_usage(self, measured: Mapping[str, int] | None = None) -> DiskUsage:
+        """Measure all images but those of plugins, also those that only a container keeps.
+
+        The `measured` sizes of layers, by diff id, replace the sums of their files' lengths.
+        """
         every = ((record, self._images[key]) for key, record in self._catalog.records.items())
         images = [(record, image) for record, image in every if not image.is_plugin]
-        return await asyncio.to_thread(self._content.disk_usage, images)
+        return await asyncio.to_thread(self._content.disk_usage, images, measured or {})
 
     @asynccontextmanager
     async def saved_archive(

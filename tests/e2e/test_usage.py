@@ -93,7 +93,9 @@ def apps(images, tmp_path_factory):
         for text in (_SHOP, _BLOG):
             project = tmp_path_factory.mktemp("project")
             (project / "compose.yaml").write_text(text)
-            dockerfile = "FROM busybox\nRUN head -c 5000000 /dev/urandom >/own\n"
+            dockerfile = (
+                "FROM busybox\nRUN head -c 5000000 /dev/urandom >/own; truncate -s 50M /hole\n"
+            )
             (project / "Dockerfile").write_text(dockerfile)
             shoal(cluster, "deploy", cwd=project)
         eventually((state_of(cluster, "w1") / "volumes/shop_data/_data/done").exists, bool)
@@ -111,7 +113,7 @@ def test_figures_agree_with_du_and_with_a_known_load(apps):
     logs = sum(map(du, state.glob("containers/*/log")))
     assert nodes["w1"]["Logs"]["Bytes"] == logs > 300_000
     assert rows["blog"]["Images"]["Bytes"] < MB < rows["(shared)"]["Images"]["Bytes"]
-    stored = du(state / "images", "--apparent-size")
+    stored = du(state / "images")
     assert nodes["w1"]["Images"]["Bytes"] == pytest.approx(stored, rel=0.05)
     totals = [sum(row["Total"]["Bytes"] for row in disk[key]) for key in ("Apps", "Nodes")]
     assert totals[0] == totals[1]
@@ -168,9 +170,9 @@ def test_printed_commands_free_what_df_says_and_df_deletes_nothing(apps, tmp_pat
     assert [command for command in steps if "volume" in command] == [removal]
     assert steps[removal]["Loss"]
     for command, folders in ((removal, ["volumes"]), (prune, ["images", "build-caches"])):
-        before = sum(du(state / name, "--apparent-size") for name in folders)
+        before = sum(du(state / name) for name in folders)
         shoal(apps, *shlex.split(command)[1:], *["--yes"] * (command == removal))
-        freed = before - sum(du(state / name, "--apparent-size") for name in folders)
+        freed = before - sum(du(state / name) for name in folders)
         assert freed == pytest.approx(steps[command]["Size"]["Bytes"], rel=0.05)
     assert not {removal, prune} & {step["Command"] for step in report(apps, "df")["Freeable"]}
     shoal(apps, "app", "start", "--app", "blog")

@@ -68,6 +68,7 @@ class DiskUsageHandler:
         self._images = images
         self._caches = caches
         self._survey = TreeSurvey(clock)
+        self._layer_sizes: dict[str, int] = {}  # a layer never changes, so it is scanned once
 
     @handles(usage_routes.HOST_DISK)
     async def disk(self, call: Call) -> web.StreamResponse:
@@ -75,13 +76,19 @@ class DiskUsageHandler:
         volumes = [*self._volumes(containers), *await asyncio.to_thread(self._other_copies)]
         builds = {**self._caches.directories(), self._config.builds: True}
         roots = {*builds, *map(_written_by, containers), *(path for _, path in volumes if path)}
+        layers = self._images.layer_directories()
+        known = {layer: size for layer, size in self._layer_sizes.items() if layer in layers}
+        new = {layer: path for layer, path in layers.items() if layer not in known}
+        roots.update(new.values())
         removal = ImageRemoval(self._images, self._engine.events)
         with first_error():
             async with asyncio.TaskGroup() as group:
                 scans = group.create_task(self._survey.measure(roots, _WAIT_SECONDS))
                 kept = group.create_task(kept_by_prune(self._images, removal, _WAIT_SECONDS))
-                store = await self._images.disk_usage()
-        found, images = scans.result(), self._images.list()
+        found = scans.result()
+        known |= {layer: found[path].size for layer, path in new.items() if not found[path].gap}
+        self._layer_sizes = {layer: size for layer, size in known.items() if size}
+        store, images = await self._images.disk_usage(known), self._images.list()
         disk = await asyncio.to_thread(self._with_files, containers, found)
         disk = await asyncio.to_thread(
             _with_images, disk, store, images, containers, kept.result()

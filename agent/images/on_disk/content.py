@@ -3,7 +3,7 @@
 import asyncio
 import sys
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -253,12 +253,15 @@ class ImageContent:
         blobs = {blob for digest in record.manifests for blob in self._blobs_of(digest)}
         return {*record.manifests, record.id, *record.indexes, *blobs, *image.layers}
 
-    def disk_usage(self, images: Sequence[tuple[ImageRecord, Image]]) -> DiskUsage:
+    def disk_usage(
+        self, images: Sequence[tuple[ImageRecord, Image]], measured: Mapping[str, int]
+    ) -> DiskUsage:
         """Measure the blobs and layers of these images. Blocking."""
         parts = {record.id: self.digests_of(record, image) for record, image in images}
         sizes = dict.fromkeys(set[str]().union(*parts.values()), 0)
         for _, image in images:
             sizes.update(zip(image.layers, image.layer_sizes, strict=True))
+        sizes |= {layer: size for layer, size in measured.items() if layer in sizes}
         for digest in sizes:
             with suppress(FileNotFoundError):  # it is only a diff id, or lost
                 status = self.blobs.path(digest).lstat()
