@@ -1,9 +1,10 @@
 """Streams images out of the cluster's nodes as an OCI archive, and back into a node."""
 
+import asyncio
 import hashlib
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from contextlib import AsyncExitStack, ExitStack, aclosing, asynccontextmanager
 from typing import Annotated
 
 import msgspec
@@ -11,13 +12,17 @@ import msgspec
 from manager.agents.agent_http import agent_client, node_title
 from manager.agents.connector import AgentConnector
 from manager.images.hosts import Copy, ImageHosts
+from shoal.common.aio.copy_watch import unmeasured
 from shoal.common.aio.stalls import awake_timeout
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.api.routes.docker_routes import IMAGE_LOAD
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.objects import Node
 
+_UNPACK_SECONDS = 7200.0
 _DOCUMENT_BYTES = 4 << 20
 _SILENCE_SECONDS = 60.0
 _OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -86,10 +91,25 @@ class ImageTransfer:
     async def load(self, archive: AsyncIterable[bytes]) -> None:
         if not (keepers := self._hosts.keepers()):
             raise Unavailable("no node is ready to take the images")
+        node, unpacking = keepers[0], ExitStack()
+
+        async def sent() -> AsyncGenerator[bytes, None]:
+            async for chunk in archive:
+                yield chunk
+            unpacking.enter_context(unmeasured())  # a node reports no progress of that
+            limit.reschedule(monotonic() + _UNPACK_SECONDS)
+
+        try:
+            with unpacking:
+                async with asyncio.timeout(None) as limit:
+                    await self._load_on(node, sent())
+        except TimeoutError as error:
+            raise Unavailable(f"{node.name} took too long to unpack the images") from error
+
+    async def _load_on(self, node: Node, archive: AsyncIterable[bytes]) -> None:
         request = Request(
             "POST", IMAGE_LOAD.path(), [("Content-Type", "application/x-tar")], archive
         )
-        node = keepers[0]
         async with agent_client(self._agents, node.id).send(request) as response:
             await response.raise_for_status()
             async for line in response.lines():

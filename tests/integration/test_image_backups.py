@@ -34,7 +34,7 @@ from manager.images.hosts import Copy
 from manager.images.transfer import ImageTransfer
 from manager.monitoring.problems.image_backups import image_backup_problems
 from manager.store.commit import Commit
-from shoal.common.aio.copy_watch import IdleLimits
+from shoal.common.aio.copy_watch import IdleLimits, watched_copy
 from shoal.common.clock import SystemClock
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.running_copies import RunningCopies
@@ -466,3 +466,18 @@ async def test_hung_restic_is_reported_and_ended_and_the_cluster_is_backed_up(
         assert "without progress" in backup.result().error
         assert (problems.all(), cluster.count("apps/*/snapshots/*")) == ((), 0)
         assert cluster.count("apps/*/locks/*") == 0
+
+
+@pytest.mark.release
+async def test_node_that_unpacks_for_long_is_no_stall(tmp_path: Path, monkeypatch) -> None:
+    async def load(node: Node, request: web.Request) -> web.Response:
+        await request.read()
+        await asyncio.sleep(2)
+        return web.Response(body=b'{"stream":"Loaded"}\n')
+
+    async def archive() -> AsyncIterator[bytes]:
+        yield b"an archive"
+
+    monkeypatch.setattr(Node, "load", load)
+    async with running(tmp_path) as cluster, watched_copy(IdleLimits(1, 1)):
+        await cluster.tools.nodes.load(archive())

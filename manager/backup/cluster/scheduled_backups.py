@@ -1,9 +1,10 @@
 """The leader's controller for scheduled backups."""
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import structlog
 from msgspec.structs import replace
@@ -17,12 +18,13 @@ from manager.state.keyed_changes import put
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.background_loops import outcome_of
+from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import Clock
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.backups.known_directories import KnownDirectory
 from shoal.model.changes import Change, Group, Update
-from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination, LastBackup
 from shoal.model.errors import ClusterError
 
 if TYPE_CHECKING:
@@ -34,6 +36,16 @@ Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
 """Takes a backup, given the schedule and `own_backups_since`; returns its location."""
 Mark = Callable[[Destination], Awaitable[Mapping[str, KnownDirectory]]]
 """Marks the destination; returns its directory by this host's name, if it has one."""
+_IMAGES_DELAY_SECONDS = 120.0
+"""How long an upload or check of images may delay a backup."""
+
+
+class _File(NamedTuple):
+    """A backup that was written for this state of the schedule."""
+
+    schedule: BackupSchedule
+    record: LastBackup
+    directories: Mapping[str, KnownDirectory]
 
 
 class ScheduledBackups:
@@ -57,6 +69,7 @@ class ScheduledBackups:
         self._save = save
         self._clock = clock
         self._images = images
+        self._last: _File | None = None
         self._unstored_result: tuple[Change, ...] = ()
 
     async def reconcile(self) -> float | None:
@@ -71,9 +84,13 @@ class ScheduledBackups:
             if schedule is None:
                 return None
             now = self._clock.now()
-            if (due := next_attempt_at(self._memory, schedule, now)) <= now:
-                await self._images.store()
-            elif not await self._has_caught_up_on_images():
+            is_due = (due := next_attempt_at(self._memory, schedule, now)) <= now
+            async with alongside(self._back_up_meanwhile()):
+                if is_due:
+                    await self._images.store()
+                else:
+                    is_due = await self._has_caught_up_on_images()
+            if not is_due:
                 return seconds_until([due], now)
             if self._memory.keyed(BackupSchedule, SCHEDULED) != schedule:
                 return 0.0  # it has changed during the upload of images
@@ -98,22 +115,55 @@ class ScheduledBackups:
         return self._images.is_retry_due() and await self._images.store()
 
     async def _attempt(self, schedule: BackupSchedule) -> tuple[Change, ...]:
-        record = begun_backup(self._memory, SCHEDULED, self._clock.now())
         try:
-            found = await self._mark(schedule.spec.destination) if self._mark else {}
-            location = await self._save(schedule, own_backups_since(self._memory))
+            self._last = await self._save_file(schedule)
         except ClusterError as error:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
-        _log.info("backup taken", location=location)
-        # A retry would repeat the backup, and push older ones out of the retention.
-        if failure := await outcome_of(self._images.clean_up):
+        async with alongside(self._back_up_meanwhile()):
+            # A retry would repeat the backup, and push older ones out of the retention.
+            failure = await outcome_of(self._images.clean_up)
+        if failure:
             _log.error("old images are deleted after the next backup", exc_info=failure)
         now = self._clock.now()
         due = next_time(schedule.spec.cron, now)
         return (
             Update(replace(schedule, updated_at=now, due_at=due, error="")),
-            put(self._memory, replace(record, location=location)),
-            *noting_directory(self._memory, schedule, found, now),
-            *noting_file(self._memory, location, now),
+            *self._noting(self._last),
+            *noting_file(self._memory, self._last.record.location, now),
+        )
+
+    async def _back_up_meanwhile(self) -> None:
+        """Take the backups that work on images delays. The schedule stays due until its end."""
+        while True:
+            await asyncio.sleep(_IMAGES_DELAY_SECONDS)
+            if (schedule := self._memory.keyed(BackupSchedule, SCHEDULED)) is None:
+                return
+            if self._owes_file(schedule):
+                try:
+                    self._last = await self._save_file(schedule)
+                    await self._commit.write(
+                        [Group(self._noting(self._last), "scheduled backup")]
+                    )
+                except ClusterError as error:  # the status shows that it is overdue
+                    _log.warning("scheduled backup failed", reason=str(error))
+
+    def _owes_file(self, schedule: BackupSchedule) -> bool:
+        last, now = self._last, self._clock.now()
+        if last is None or last.schedule != schedule:
+            return next_attempt_at(self._memory, schedule, now) <= now
+        has_new_ca = begun_backup(self._memory, SCHEDULED, now).root_ca != last.record.root_ca
+        return has_new_ca or next_time(schedule.spec.cron, last.record.updated_at) <= now
+
+    async def _save_file(self, schedule: BackupSchedule) -> _File:
+        record = begun_backup(self._memory, SCHEDULED, self._clock.now())
+        found = await self._mark(schedule.spec.destination) if self._mark else {}
+        location = await self._save(schedule, own_backups_since(self._memory))
+        _log.info("backup taken", location=location)
+        return _File(schedule, replace(record, location=location), found)
+
+    def _noting(self, file: _File) -> tuple[Change, ...]:
+        view, now = self._memory, self._clock.now()
+        return put(view, file.record), *noting_directory(
+            view, file.schedule, file.directories, now
         )

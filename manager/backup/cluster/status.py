@@ -42,6 +42,9 @@ def overdue(view: View, now: datetime) -> str:
         due = _owed_at(view, schedule)
         images = (view.keyed(ImageBackup, SCHEDULED), verification_of(view))
         busy_until = [each.busy_until for each in images if each and each.busy_until]
+        saved = view.keyed(LastBackup, SCHEDULED)
+        if busy_until and saved is not None and saved.updated_at >= due:
+            due = next_time(schedule.spec.cron, saved.updated_at)  # it did not wait for images
         taken = view.keyed(TakenOver, SCHEDULED)  # nothing was owed during the pause
         began = (schedule.created_at, *([taken.created_at] if taken else []))
         if not schedule.error and now < max([due, *began, *busy_until]) + GRACE:

@@ -41,6 +41,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.requested_backups import RequestedBackups
 from tests.builders import at, make_cluster, settle, tables
 from tests.controllers import run_controller
+from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.manager_api import CLUSTER, Manager, running_manager
 
 KEY = b"k" * 32
@@ -258,3 +259,34 @@ async def test_file_that_a_command_asked_for_stays_seven_days(tmp_path: Path) ->
         kept = [await days_kept_after(day) for day in (0, 1, 7, 8)]
         assert kept == [[0], [0, 1], [0, 7], [8]]
         assert not memory.all_keyed(RequestedBackups)
+
+
+@pytest.mark.parametrize(("slow", "backups"), [("store", 5), ("clean_up", 4)])
+def test_slow_work_on_images_delays_no_backup_of_the_cluster(slow: str, backups: int) -> None:
+    @virtual_test
+    async def run() -> None:
+        save, images, has_ended = AsyncMock(return_value="/b/one"), no_images(), asyncio.Event()
+        async with running_manager(clock=VirtualClock()) as manager, stoppable_group() as group:
+            memory, now = manager.memory, manager.clock.now
+
+            async def work() -> None:
+                if not has_ended.is_set():
+                    until = now() + timedelta(hours=2)
+                    identity = ImageBackup.id_for(SCHEDULED)
+                    await manager.write(Create(ImageBackup(id=identity, busy_until=until)))
+                    await has_ended.wait()
+
+            getattr(images, slow).side_effect = work
+            hourly = request(cron=f"{(now().minute + 30) % 60} * * * *")
+            await manager.write(*set_schedule(memory, hourly, manager.sealer, now()).changes)
+            group.start(take_backups(manager, save, images), name="backups")
+            await asyncio.sleep(5 * 60)
+            assert (save.await_count, backup_status(memory, now()).is_due) == (1, True)
+            await asyncio.sleep(3 * 3600)
+            assert (save.await_count, overdue(memory, now())) == (4, "")
+            has_ended.set()
+            await asyncio.sleep(60)
+            assert (save.await_count, backup_status(memory, now()).is_due) == (backups, False)
+            group.stop()
+
+    run()
