@@ -39,6 +39,8 @@ def shop(node, tmp_path):
 def test_upgrade_to_new_mount_path_keeps_content_and_old_files(shop):
     content = shop.create(17)
     shop.declare(18)
+    sizes = r"second copy of volume shop_data needs about [\d.]+ MB of room, and the disk of"
+    assert re.search(sizes, shop.shoal(*UPGRADE, "--dry-run"))
     assert "tables: 3, rows: 501, roles: 3, extensions: 2" in shop.shoal(*UPGRADE)
     assert (shop.major, shop.content) == (18, content)
     assert shop.as_user("SELECT count(*) FROM orders") == "500"

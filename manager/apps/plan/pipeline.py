@@ -42,6 +42,7 @@ from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.databases.guard import guarded
 from manager.apps.plan.databases.passwords import with_password_risks
 from manager.apps.plan.databases.survey import survey_databases
+from manager.apps.plan.databases.upgrade_room import with_upgrade_room
 from manager.apps.plan.databases.upgrades import with_upgrades
 from manager.apps.plan.dockerenv import with_dockerenv
 from manager.apps.plan.first_starts import with_first_starts
@@ -161,6 +162,7 @@ class Pipeline:
         plan = await self._placed(view, target, plan)
         found = await survey_databases(view, target, plan, operations, ask)
         target, plan = with_upgrades(view, target, plan, found, now, operations.ids)
+        plan = await with_upgrade_room(view, target.intent, plan, found, ask)
         plan = guarded(view, plan, target.intent, found)
         plan = with_password_risks(view, operations.sealer, target.intent, plan)
         if not isinstance(intent, Scale):
