@@ -53,10 +53,15 @@ from shoal.model.volumes.snapshot_content import (
     MEMBER_OF,
     OTHER_FILES,
     PART,
+    DumpFormat,
     SnapshotContent,
 )
 
 _SERVER_WAIT_SECONDS = 120
+_LONGEST_PAUSE_SECONDS = 900
+_STREAMED = (DumpFormat.POSTGRES, DumpFormat.MYSQL, DumpFormat.MONGODB)
+"""These dumps write each row as they read it. A silent one waits for a lock, however busy the
+server is with its other clients."""
 _FILE_CLOCK_LAG_NS = 50_000_000
 """The kernel stamps files with a coarse clock."""
 _DOUBT_LENGTH = 1000
@@ -270,6 +275,8 @@ class VolumeBackup:
             env |= database.script_env(launch_of(container))
         title = f"the dump of service {dump.source.service}"
         script = Script(self._engine.execs, container, title, DIE_FIRST + text, env)
+        if dump.format in _STREAMED and settings.timeout is None:
+            script.trusts_server_for = _LONGEST_PAUSE_SECONDS
         async with aclosing(self._output(script, container, settings.timeout)) as output:
             name, tags = dump.format.file_name, self._tags(content)
             # The dump holds locks in the database until restic has read it.

@@ -33,6 +33,7 @@ from agent.volumes.records import check_volume
 from shoal.common.aio.copy_watch import current_copy, in_watched_thread, part_of, sync_watched
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic
+from shoal.common.backup.stored_size import stored_size
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedTask
 from shoal.model.backups.volume_jobs import (
@@ -85,6 +86,10 @@ class VolumeJobs:
     async def stage(self, job: RestoreJob, report: Report) -> AsyncIterator[Staged]:
         """Restore a snapshot beside its volume; `swap` can use it during the block."""
         self._check(job)
+        if job.only_checks:
+            await self._check_readable(job)
+            yield Staged(id="")
+            return
         async with staging_directory(self._engine) as directory:
             async with self._tunnels.restic(job.access) as restic:
                 size = await restore_size(restic.urgent(), job, directory)
@@ -151,7 +156,10 @@ class VolumeJobs:
         return job.servers
 
     def _postgres(self, loader: DumpLoader) -> TemporaryService:
-        images, kind = self._images(), DumpFormat.POSTGRES
+        return self._temporary(loader, DumpFormat.POSTGRES)
+
+    def _temporary(self, loader: DumpLoader, kind: DumpFormat | None) -> TemporaryService:
+        images = self._images()
         return TemporaryService(self._engine, self._store, images, loader, kind, lambda _: None)
 
     @asynccontextmanager
@@ -211,6 +219,12 @@ class VolumeJobs:
             raise InvalidArgument("a dump, and only a dump, needs a loader", field="Loader")
         with suppress(NotFound):  # the swap creates it
             plain_volume(self._engine, job.volume)
+
+    async def _check_readable(self, job: RestoreJob) -> None:
+        async with self._tunnels.restic(job.access) as restic:
+            await stored_size(restic.urgent(), job.snapshot)
+        if job.loader is not None:
+            await self._temporary(job.loader, job.format).fetch_images(job.volume)
 
     async def _restore(
         self, job: RestoreJob, restic: Restic, directory: Path, report: Report

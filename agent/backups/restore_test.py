@@ -40,6 +40,7 @@ from shoal.common.error_text import printable
 from shoal.common.linux.background_work import background_cgroup
 from shoal.model.backups.volume_jobs import DumpLoader, RestoreJob, RestoreTestJob, Tested
 from shoal.model.errors import (
+    NO_ROOM_CODE,
     ClusterError,
     Conflict,
     FailedPrecondition,
@@ -94,7 +95,8 @@ class RestoreTest:
         except (FailedPrecondition, Conflict) as error:
             return self._judged(error)
         except (ClusterError, OSError) as error:
-            return Tested(obstacle=printable(str(error)))
+            is_stopped = isinstance(error, ClusterError) and error.code == NO_ROOM_CODE
+            return Tested(obstacle=printable(str(error)), ran_out_of_room=is_stopped)
 
     def _judged(self, error: ClusterError) -> Tested:
         text = printable(str(error))
@@ -202,7 +204,7 @@ class RestoreTest:
             text = database.script(CHECKS[found.format])
             script = Script(self._engine.execs, container, title, text, env)
             try:
-                await script.run()
+                await script.run_after_recovery()
             except FailedPrecondition as error:
                 if job.format is not found.format and _NO_ACCESS.search(str(error)):
                     raise _NoAccess(f"Shoal cannot sign in to the server: {error}") from error

@@ -1,16 +1,19 @@
 """Runs a dump or load script in a container, and streams its output or input."""
 
 import asyncio
+import math
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping
 from contextlib import AbstractContextManager, asynccontextmanager, suppress
 
-from agent.backups.databases.database import DOUBT, WARNING, Launch
+from agent.backups.databases.database import DOUBT, NOT_READY, WARNING, Launch
 from agent.engine.container import Container
 from agent.engine.execs import Execs
 from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.copy_watch import current_copy, watching_processes
+from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
+from shoal.common.linux.process_activity import process_usages
 from shoal.model.errors import FailedPrecondition
 from shoal.model.shoal_labels import DUMP_TIMEOUT
 from shoal.model.volumes.copy_progress import ENDED_SECONDS, STALLED_SECONDS
@@ -35,6 +38,8 @@ _CAUSE = re.compile(r"\b(ERROR|FATAL|PANIC)\b")
 _TIME = re.compile(r"^\d{4}-\d\d-\d\d[ T][\d:.]+(Z| UTC)? ")
 _SECRET_NAME = re.compile("PASS|PWD|SECRET|TOKEN|AUTH$|KEY$")
 _SHORTEST_SECRET = 4
+_RECOVERY_BYTES = 32 << 20
+"""A server that replays its log uses more of the disk during a wait, and an idle one less."""
 
 
 class ScriptFailed(FailedPrecondition):
@@ -76,6 +81,8 @@ class Script:
     """One run of a shell script. `title` names it in errors: `the dump of service db`.
 
     Attributes:
+        trusts_server_for: after this many seconds without output, the server's activity is no
+            longer the script's progress. None: it always is.
         warnings: what the script has to tell the user, once it has succeeded.
         doubts: why its output may be inconsistent or incomplete.
     """
@@ -88,6 +95,7 @@ class Script:
         self._title = title
         self._text = text
         self._env = env
+        self.trusts_server_for: float | None = None
         self.warnings: tuple[str, ...] = ()
         self.doubts: tuple[str, ...] = ()
 
@@ -102,7 +110,7 @@ class Script:
             process.stdin.close()
             try:
                 while True:
-                    with _waiting_for(self._container):
+                    with _waiting_for(self._container, self.trusts_server_for):
                         async with asyncio.timeout(silent_seconds):
                             if not (chunk := await self._next_chunk(process.stdout)):
                                 await self._check_exit(process, errors)
@@ -127,13 +135,24 @@ class Script:
                 copy := current_copy()
             ) and copy.idle_seconds >= ENDED_SECONDS - STALLED_SECONDS:
                 raise FailedPrecondition(
-                    f"{self._title} was stopped, because it and its server were idle for half"
-                    " an hour: look for a lock in the database"
+                    f"{self._title} was stopped, because it made no progress for half an hour:"
+                    " look for a lock in the database"
                 )
 
     async def run(self) -> None:
         """Run the script without input; raise unless it succeeds."""
         await self.write(_nothing())
+
+    async def run_after_recovery(self) -> None:
+        """Like `run`, and wait again for a server that has used its disk during the wait."""
+        while True:
+            before = await asyncio.to_thread(_disk_bytes, self._container)
+            try:
+                return await self.run()
+            except ScriptFailed as error:
+                used = await asyncio.to_thread(_disk_bytes, self._container) - before
+                if error.status != NOT_READY or used < _RECOVERY_BYTES:
+                    raise
 
     async def write(self, data: AsyncIterable[bytes]) -> None:
         """Give the script its input; raise unless it takes all of it and succeeds."""
@@ -171,9 +190,19 @@ class Script:
         self.warnings, self.doubts = _marked(said, WARNING), _marked(said, DOUBT)
 
 
-def _waiting_for(container: Container) -> AbstractContextManager[None]:
+def _waiting_for(
+    container: Container, seconds: float | None = None
+) -> AbstractContextManager[None]:
     """Count the server's activity as progress, as while it builds an index."""
-    return watching_processes(lambda: (container.state.pid,), is_server=True)
+    until = math.inf if seconds is None else monotonic() + seconds
+    return watching_processes(
+        lambda: (container.state.pid,) if monotonic() < until else (), is_server=True
+    )
+
+
+def _disk_bytes(container: Container) -> int:
+    usages = process_usages((container.state.pid,), is_server=True)
+    return sum(usage.io_bytes for usage in usages.values())
 
 
 async def _nothing() -> AsyncIterator[bytes]:

@@ -110,6 +110,7 @@ class RestoreTests:
                 record = replace(record, requested_at=None)
             record = replace(record, ended_at=now, storage=last.storage, images=images)
             record = replace(record, obstacle=tested.obstacle[:MAX_MESSAGE])
+            record = replace(record, ran_out_of_room=tested.ran_out_of_room)
             if not untested:
                 failure = tested.failure[:MAX_MESSAGE]
                 record = replace(record, failure=failure, backup_at=last.at)

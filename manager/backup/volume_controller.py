@@ -20,6 +20,7 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.kept_uploads import work_changes
+from manager.backup.volumes.leader_turns import LeaderTurns
 from manager.backup.volumes.order import peers, waits_for_database
 from manager.backup.volumes.rollout_backups import (
     advancing,
@@ -77,7 +78,7 @@ class VolumeBackups:
         self._running = RunningJobs(tools.memory, jobs)
         self._thinnings = defaultdict[str, Thinning](Thinning)
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
-        self._marking = asyncio.Lock()
+        self._turns = LeaderTurns(tools.memory, tools.operations.me)
         self._tests = RestoreTests(tools)
 
     async def reconcile(self) -> float | None:
@@ -322,7 +323,7 @@ class VolumeBackups:
         async with self._locked({volume.name}):
             thinning = self._thinnings[volume.key]
             job = BackupJob(
-                self._tools, schedule, volume, start, self._marking, is_being_tested, thinning
+                self._tools, schedule, volume, start, self._turns, is_being_tested, thinning
             )
             await job.run()
 

@@ -78,6 +78,18 @@ def test_refused_restore_names_ways_that_work(album):
     album.run("cp", "--backup", undo, "album/album_photos:/later", ".")
 
 
+def test_nothing_is_deleted_for_a_backup_that_has_lost_its_index(album):
+    indexes = {path: path.read_bytes() for path in album.store.glob("volumes/*/index/*")}
+    for path in indexes:
+        path.unlink()
+    running = album.hosts.containers()
+    error = album.refusal("app", "restore", "--delete-first", "--no-backup", "--yes")
+    for path, content in indexes.items():
+        path.write_bytes(content)
+    assert "No volume was changed" in error
+    assert (os.listdir(album.data), album.hosts.containers()) == (["photo"], running)
+
+
 def test_service_waits_if_restore_fails_after_the_deletion(album):
     pack = max(album.store.glob("volumes/*/data/*/*"), key=lambda path: path.stat().st_size)
     content = pack.read_bytes()

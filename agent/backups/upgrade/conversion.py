@@ -91,7 +91,7 @@ class Conversion:
         async with self._new_service(old).running(self._switch.volume, self._outer) as server:
             title = f"the check of {self._old}"
             check = self._script(server, title, census.CHECK_SERVER, SHOAL_SYSTEM=system)
-            await check.run()
+            await check.run_after_recovery()
             title = f"the dump of {self._old}"
             dump = self._script(server, title, POSTGRES.dump, SHOAL_UPGRADE="1")
             with gzip.open(self._dump, "wb", compresslevel=1) as file:

@@ -29,8 +29,9 @@ from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.restore_start import RestoreStart
 from manager.backup.volume_restore.rights import check_unprivileged
 from manager.backup.volume_restore.room_advice import way_for_job
+from manager.backup.volume_restore.snapshots import find_backup, save_for_undo
 from manager.backup.volume_restore.switch_job import Switches
-from manager.backup.volumes.catalog import run_id, snapshot_tags
+from manager.backup.volumes.catalog import run_id
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
@@ -50,7 +51,7 @@ from shoal.model.apps.data_work import ROLLBACK_RUN, KeptSnapshot
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.changes import Change, Update
-from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.stack_labels import APP_LABEL
@@ -233,6 +234,10 @@ class RestoreJob:
             is_resumed = self._restore.has_begun_swapping
             replaced: list[KeptSnapshot] = []
             if self._deletes_first:
+                for volume in () if is_resumed else volumes:
+                    await self._step(f"Checking the backup of {volume.repository}")
+                    found = await find_backup(source, volume)
+                    await tools.node_jobs.check_restore(volume.node_id, volume.volume, *found)
                 await self._stop_and_save(volumes, holds)
                 stack.enter_context(replacing_data())
                 await self._delete_present_data(volumes, holds)
@@ -296,7 +301,8 @@ class RestoreJob:
         if not filled:
             return
         await self._check_still_wanted(volumes)
-        waiting = partial(awaiting, self._view, self._restore, [*self._empty, *filled])
+        unfilled = [volume for volume in self._empty if volume in self._restore.pending]
+        waiting = partial(awaiting, self._view, self._restore, [*unfilled, *filled])
         await self._write(waiting, has_begun_swapping=True)
         for volume in filled:
             await self._step(f"Deleting the present data of {volume.name}")
@@ -375,11 +381,7 @@ class RestoreJob:
         self, stack: AsyncExitStack, source: Repositories, volume: RestoredVolume
     ) -> StagedRestore:
         await self._step(f"Reading the backup of {volume.repository} on {volume.hostname}")
-        repository = await source.open(volume.repository)
-        # A node reports only the beginning of a new snapshot's ID.
-        found = (s for s in await repository.snapshots() if s.id.startswith(volume.snapshot))
-        if (snapshot := next(found, None)) is None:
-            raise NotFound(f"the backup of volume {volume.repository} has been deleted")
+        repository, snapshot = await find_backup(source, volume)
         if self._swap and (doubt := snapshot.tags.get(DOUBT)):  # its plan reads no snapshots
             await self._warn((f"the backup of volume {volume.name} may be damaged: {doubt}",))
         labels = dict(SnapshotContent.of(snapshot.tags).labels)
@@ -465,13 +467,7 @@ class RestoreJob:
             async with tools.storages.open(own) as repositories:
                 for volume in present:
                     await self._step(f"Backing up the present data of {volume.name}")
-                    tags = snapshot_tags(
-                        self._target(volume), tools.cluster_id, run, BEFORE_RESTORE
-                    )
-                    repository = await repositories.open_or_create(volume.name)
-                    done = await tools.node_jobs.back_up(
-                        volume.node_id, volume.volume, repository, tags, as_files=True
-                    )
+                    done = await save_for_undo(tools, repositories, self._target(volume), run)
                     saved.append(kept_snapshot(self._target(volume), done, run, began_at))
         except ClusterError as error:
             skip = "" if self._swap else " (--no-backup skips that, and loses the data)"

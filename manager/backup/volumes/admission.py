@@ -36,6 +36,11 @@ def places_of_node(memory_bytes: int) -> Places:
     return Places(total=total, long=max(total - 1, 1), short=MOST_ON_A_NODE - 1)
 
 
+def upkeep_places(memory_bytes: int) -> int:
+    """Give checks and prunes the last third of the leader's memory."""
+    return max(memory_bytes // 3 // RESTIC_BYTES, 1) if memory_bytes else OF_CLUSTER.total
+
+
 class Turn(Struct, frozen=True, kw_only=True):
     """A job that runs, or is due.
 

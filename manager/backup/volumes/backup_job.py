@@ -1,6 +1,5 @@
 """Backs up one volume, then verifies and thins its repository when that is due."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime, timedelta
@@ -25,6 +24,7 @@ from manager.backup.volumes.failed_data import check_not_emptied, restore_doubt,
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.kept_uploads import KeptUploads
+from manager.backup.volumes.leader_turns import LeaderTurns
 from manager.backup.volumes.order import followers, is_database, member_group
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.restore_test_state import doubt_of, failed_test
@@ -60,7 +60,7 @@ from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.changes import Change, Update
 from shoal.model.cluster_backups import MANUAL, SCHEDULED
 from shoal.model.defaults import image_of
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable, first_of
+from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import abandoned_hosts
@@ -85,7 +85,7 @@ class BackupJob:
         schedule: Schedule,
         volume: AppVolume,
         start: JointStart,
-        marking: asyncio.Lock,
+        turns: LeaderTurns,
         is_being_tested: Callable[[], bool],
         thinning: Thinning,
     ) -> None:
@@ -93,7 +93,7 @@ class BackupJob:
         self._schedule = schedule
         self._volume = volume
         self._start = start
-        self._marking = marking
+        self._turns = turns
         self._is_being_tested = is_being_tested
         self._thinning = thinning
         self._now = tools.clock.now
@@ -114,7 +114,7 @@ class BackupJob:
         return self._tools.copies.running(kind, app=volume.app, volume=volume.volume)
 
     async def _check(self, verify: Callable[[int], Awaitable[None]], turn: int) -> None:
-        async with self._running(CopyKind.CHECK):
+        async with self._turns.upkeep(), self._running(CopyKind.CHECK):
             await verify(turn)
 
     async def run(self) -> None:
@@ -143,6 +143,7 @@ class BackupJob:
                         await self._verify(repository)
                         await self._thin(repository)
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
+            self._uploads.note_failure(error)
             self._start.leave(self._volume.key)
             text = failure_text(error)
             _log.warning("volume backup failed", volume=self._volume.key, reason=text)
@@ -150,12 +151,11 @@ class BackupJob:
                 await self._store(warning=f"old backups were not deleted: {text}")
             else:
                 is_paused, failures = isinstance(error, _Paused), begun.failures + 1
-                is_lost = isinstance(first_of(error), Unavailable)
                 await self._end(
                     begun,
                     lambda: [
                         *self._awaited.failing(text),
-                        *self._uploads.failing(has_lost_contact=is_lost),
+                        *self._uploads.failing(),
                     ],
                     error=text,
                     failures=failures,
@@ -194,7 +194,7 @@ class BackupJob:
         return edit(view, BackupDoubt, key, self._now(), backup_at=at, reason=reason)
 
     async def _mark_storage(self) -> None:
-        async with self._marking:
+        async with self._turns.marking:
             if (schedule := schedule_of(self._tools.memory)) is None or schedule.mark:
                 return
             async with self._tools.storages.open(None) as repositories:
@@ -214,6 +214,7 @@ class BackupJob:
         except _Paused:
             raise
         except ClusterError as error:
+            self._uploads.note_failure(error)
             if isinstance(error, StorageFull) or self._uploads.have_expired:
                 try:
                     await self._thin(repository, is_urgent=True)
@@ -232,9 +233,7 @@ class BackupJob:
         run = self._run_of(begun)
         doubt = restore_doubt(tools.memory, volume, began_at)
         tags = self._tags(run, doubt)
-        # A new index could fail a restore test, or hide what the last check has found.
-        may_index = not begun.damage and not self._is_being_tested()
-        resumes = await self._uploads.begin(repository, may_index=may_index)
+        resumes = await self._uploads.begin(repository, is_tested=self._is_being_tested())
         with unmeasured():
             await self._start.wait(volume.key)
         started = monotonic()
@@ -404,10 +403,10 @@ class BackupJob:
         await repository.forget(with_other_files(old, snapshots, now))
         self._thinning.succeed(self._schedule, snapshots, now)
         if prunes:
-            async with self._running(CopyKind.CLEANUP):
+            async with self._turns.upkeep(), self._running(CopyKind.CLEANUP):
                 await repository.prune()
             await self._store(pruned_at=now)
-            await self._uploads.note_pruned()
+            await self._uploads.forget()
 
     def _has_other_volumes(self) -> bool:
         """Then each backup thins: else a restore could take a dump, and much older files."""

@@ -170,21 +170,9 @@ class NodeJobs:
             way: what to do if the node has no room for it.
             show: gets the node's steps, once it has reported an unusual wait.
         """
-        content, loader = SnapshotContent.of(snapshot.tags), None
-        if content.format is not None:
-            loader = dump_loader(self._view, self._node(node), volume, content, self._secrets())
         async with AsyncExitStack() as request:
-            async with repository.grant(self._agents, node, write=False) as access:
-                job = RestoreJob(
-                    volume=volume,
-                    access=access,
-                    snapshot=snapshot.id,
-                    labels=labels,
-                    format=content.format,
-                    loader=loader,
-                    size=snapshot.size or 0,
-                    way=way,
-                )
+            async with self._restore_job(node, volume, repository, snapshot) as plain:
+                job = replace(plain, labels=labels, way=way)
                 result, events = await self._run(
                     request, node, shoal_routes.JOB_STAGE, job, show
                 )
@@ -194,6 +182,36 @@ class NodeJobs:
             staged = StagedRestore(client, self._name(node), result.staged)
             async with alongside(staged.follow(events)):
                 yield staged
+
+    async def check_restore(
+        self, node: NodeID, volume: str, repository: Repository, snapshot: Snapshot
+    ) -> None:
+        """Have the node read a snapshot's directories, and fetch the images that load it."""
+        async with (
+            self._restore_job(node, volume, repository, snapshot) as job,
+            AsyncExitStack() as request,
+        ):
+            await self._run(
+                request, node, shoal_routes.JOB_STAGE, replace(job, only_checks=True)
+            )
+
+    @asynccontextmanager
+    async def _restore_job(
+        self, node: NodeID, volume: str, repository: Repository, snapshot: Snapshot
+    ) -> AsyncIterator[RestoreJob]:
+        """Yield a job that can read the repository during the block."""
+        content, loader = SnapshotContent.of(snapshot.tags), None
+        if content.format is not None:
+            loader = dump_loader(self._view, self._node(node), volume, content, self._secrets())
+        async with repository.grant(self._agents, node, write=False) as access:
+            yield RestoreJob(
+                volume=volume,
+                access=access,
+                snapshot=snapshot.id,
+                format=content.format,
+                loader=loader,
+                size=snapshot.size or 0,
+            )
 
     async def empty(self, node: NodeID, volume: str) -> None:
         """Delete the files of a volume that no container uses; return once the room is free."""

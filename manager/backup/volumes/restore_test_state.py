@@ -57,7 +57,8 @@ def next_test_at(
     record = results_of(view, volume, last)
     if record is None or record.ended_at is None or record.images != images_of(view, volume):
         return due_at(TEST, noticed_at, now, is_first=True)
-    may_differ = record.obstacle or (record.failure and record.backup_at != last.at)
+    may_pass = record.obstacle and not record.ran_out_of_room  # or each retry fills the disk
+    may_differ = may_pass or (record.failure and record.backup_at != last.at)
     return due_at(TEST, record.ended_at, now, failures=bool(may_differ))
 
 

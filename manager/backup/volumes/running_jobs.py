@@ -13,9 +13,16 @@ from manager.state.view import View
 from shoal.common.clock import monotonic
 from shoal.model.apps.data_work import Stage
 from shoal.model.backups.volume_backups import VolumeBackupRecord
+from shoal.model.ids import NodeID
 
 TEST = "restore test"
 """The key of its job, so that only one runs."""
+
+
+def memory_of(view: View, node_id: NodeID) -> int:
+    """Return 0 for a node that has not reported its memory."""
+    node = view.node(node_id)
+    return node.description.resources.memory_bytes if node and node.description else 0
 
 
 class _Job(Struct, frozen=True, kw_only=True):
@@ -65,10 +72,8 @@ class RunningJobs:
         }
 
     def wait_of(self, due: Turn) -> Wait | None:
-        node = self._view.node(due.volume.node_id)
-        memory = node.description.resources.memory_bytes if node and node.description else 0
         running = [self._turn(key, job) for key, job in self._started.items()]
-        return wait_of(due, running, memory)
+        return wait_of(due, running, memory_of(self._view, due.volume.node_id))
 
     def wait_of_backup(self, volume: AppVolume) -> Wait | None:
         expected, is_awaited = self._expected(volume), bool(self._awaiting(volume.app))

@@ -42,10 +42,13 @@ from shoal.model.backups.volume_backups import (
 )
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.formats.wording import utc_text
+from shoal.model.objects import Node
 
 GRACE = timedelta(hours=1)
 RUNNING_GRACE = timedelta(hours=6)
 """How long a due backup may wait for its turn, and may run, before it is overdue."""
+_LOST_CONTACTS, _SHORT_ABSENCE = 2, timedelta(minutes=1)
+"""An interrupted backup has not failed within these. The attempts take about as long."""
 _UNVERIFIED = timedelta(days=3)
 _RECENT_REQUEST = timedelta(minutes=1)
 
@@ -213,16 +216,31 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
             return replace(status, state=BackupState.DAMAGED, message=reason)
         return replace(status, state=BackupState.PAUSED, message=PAUSED, awaits_take_over=True)
     due = next_backup_at(view, schedule, record, now)
-    is_busy = due <= now or record.started_at is not None
-    if is_busy and is_lost(view.node(volume.node_id)):
+    work, node = work_of_volume(view, volume.key), view.node(volume.node_id)
+    if resumes := bool(record.error) and _is_resuming(work, now):
+        record = replace(record, error="")
+    is_busy = due <= now or record.started_at is not None or resumes
+    if is_busy and is_lost(node) and not _may_return(node, work, now):
         message = f"its node {volume.hostname} is down"
         return replace(status, state=BackupState.FAILED, message=message, next_at=due)
-    state, message = _judge(record, last, due, _turn(view, record, due, now), now)
+    state, message = _judge(view, record, last, due, now)
     if state is BackupState.OK and last and (reason := distrust(view, volume, last)):
         state, message = BackupState.DAMAGED, reason
     if state is BackupState.FAILED and (doubt := doubt_of(view, volume, last)):
         message = f"{message.rstrip('.')}. In its last backup, {doubt.reason}"
     return replace(status, state=state, message=message, is_busy=is_busy, next_at=due)
+
+
+def _is_resuming(work: BackupWork, now: datetime) -> bool:
+    """Whether the last attempt has only lost contact, and the next one goes on from there."""
+    is_recent = now - (work.interrupted_at or now) < RUNNING_GRACE
+    return work.is_unfinished and 0 < work.lost_contacts <= _LOST_CONTACTS and is_recent
+
+
+def _may_return(node: Node | None, work: BackupWork, now: datetime) -> bool:
+    """Whether a node has only just gone down during a backup, as after a short cut."""
+    since = node.down_since if node is not None else None
+    return work.is_unfinished and since is not None and now - since < _SHORT_ABSENCE
 
 
 def _turn(view: View, record: VolumeBackupRecord, due: datetime, now: datetime) -> datetime:
@@ -237,17 +255,19 @@ def _turn(view: View, record: VolumeBackupRecord, due: datetime, now: datetime) 
 
 
 def _judge(
+    view: View,
     record: VolumeBackupRecord,
     last: FinishedBackup | None,
     due: datetime,
-    turn: datetime,
     now: datetime,
 ) -> tuple[BackupState, str]:
     if record.error:
         return BackupState.PAUSED if record.is_paused else BackupState.FAILED, record.error
     if record.started_at is not None and now > record.started_at + RUNNING_GRACE:
         return BackupState.OVERDUE, f"the backup of {utc_text(record.started_at)} has not ended"
-    if record.started_at is None and now > turn + GRACE:
+    if record.started_at is None and now > _turn(view, record, due, now) + GRACE:
+        if any(other.started_at for other in view.all_keyed(VolumeBackupRecord)):
+            return BackupState.OVERDUE, f"the backup of {utc_text(due)} waits for other backups"
         return BackupState.OVERDUE, f"the leader has not begun the backup of {utc_text(due)}"
     if last is None:
         return BackupState.WAITING, "its first backup is still to come"

@@ -37,13 +37,19 @@ def stalled_copy(
         services=tuple(sorted(service.spec.name for service in services)),
         apps=(copy.app,) if copy.app and not services else (),
         hosts=(node.name,),
-        actions=tuple(_ways_out(view, node, copy)),
+        actions=tuple(_ways_out(view, reporter, node, copy)),
     )
 
 
-def _ways_out(view: View, node: Node, copy: RunningCopy) -> Iterator[Action]:
+def _ways_out(view: View, reporter: Node, node: Node, copy: RunningCopy) -> Iterator[Action]:
     if not copy.replaces_data:
         yield _way_to_end(view, node, copy)
+    elif copy.kind in _CANCELLABLE:
+        yield Action(
+            label=f"Make the {copy.kind} start again by restarting Shoal on {reporter.name}",
+            command=on_host(view, reporter, "shoal restart"),
+            note="Its services stay stopped, and the next leader repeats it.",
+        )
     yield Action(
         label=f"Look for a disk or network share on {node.name} that does not respond",
         command=on_host(view, node, "shoal doctor"),

@@ -25,6 +25,7 @@ class RestoreTestRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
         storage: the destination that the results are about.
         images: those of the volume's services at the last attempt.
         obstacle: why the last attempt could not test the backup.
+        ran_out_of_room: that attempt has downloaded until the disk was nearly full.
         failure: until a test passes, the last one's error with the backup of `backup_at`.
         passed_at: when a test last passed. It took `seconds`, and `checked` says what it read.
     """
@@ -36,6 +37,7 @@ class RestoreTestRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
     storage: str = ""
     images: tuple[str, ...] = ()
     obstacle: str = ""
+    ran_out_of_room: bool = False
     failure: str = ""
     backup_at: datetime | None = None
     passed_at: datetime | None = None

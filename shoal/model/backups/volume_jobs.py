@@ -77,6 +77,7 @@ class RestoreJob(FullJSON, frozen=True, kw_only=True):
     Attributes:
         size: the snapshot's bytes; 0 if they are unknown.
         way: what the user can do if the disk has no room for it.
+        only_checks: stage nothing, and fail if the snapshot or the loader's image is missing.
     """
 
     volume: str
@@ -87,6 +88,7 @@ class RestoreJob(FullJSON, frozen=True, kw_only=True):
     loader: DumpLoader | None = None
     size: int = 0
     way: str = FREE_SOME_SPACE
+    only_checks: bool = False
 
 
 class EmptyJob(FullJSON, frozen=True, kw_only=True):
@@ -152,11 +154,15 @@ class RestoreTestJob(FullJSON, frozen=True, kw_only=True):
 
 
 class Tested(FullJSON, frozen=True, kw_only=True):
-    """What a passed restore test has `checked`, or its `failure`, or why there was no test."""
+    """What a passed restore test has `checked`, or its `failure`, or why there was no test.
+
+    `ran_out_of_room`: the test was stopped when it had taken all the room that it may.
+    """
 
     checked: str = ""
     failure: str = ""
     obstacle: str = ""
+    ran_out_of_room: bool = False
 
 
 class JobEvent(FullJSON, frozen=True, kw_only=True):

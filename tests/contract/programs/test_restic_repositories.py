@@ -204,6 +204,9 @@ async def test_next_backup_reuses_the_packs_of_an_interrupted_one(folder, tmp_pa
                     *command, stdin=subprocess.PIPE, env={"RESTIC_PASSWORD": PASSPHRASE}
                 )
                 stack.push_async_callback(other.communicate)
+                stack.callback(
+                    other.stdin.close
+                )  # restic 0.18 does not end a read for a signal
                 stack.callback(other.terminate)
                 await until(lambda: files_in(folder / "locks"), bool)
             await repository.index_uploads()

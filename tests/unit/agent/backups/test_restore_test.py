@@ -19,7 +19,7 @@ from shoal.model.apps.files.project_binds import TRACKED_LABEL
 from shoal.model.assignment import AssignedTask
 from shoal.model.backups import volume_jobs
 from shoal.model.container import Mount, VolumeOptions
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import NO_ROOM_CODE, FailedPrecondition, NotFound, ResourceExhausted
 from shoal.model.spec.task import ContainerSpec, Limit, ResourceRequirements
 from shoal.model.volumes.snapshot_content import DumpFormat
 
@@ -154,6 +154,11 @@ async def test_backup_that_would_fill_the_disk_is_not_fetched(result, monkeypatc
     monkeypatch.setattr(restore_test.restored_files, "SAMPLED_ABOVE", 9 * GB)
     tested = await result(LOAD_ERROR, size=8 * GB)
     assert tested.obstacle.startswith("the node's disk has no room")
+    assert not tested.ran_out_of_room
+
+
+async def test_stop_by_the_guard_is_reported_as_such(result) -> None:
+    assert (await result(ResourceExhausted("no room").with_code(NO_ROOM_CODE))).ran_out_of_room
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import DeleteRange, Put
-from shoal.common.aio.copy_watch import unmeasured
+from shoal.common.aio.copy_watch import begin_counting, unmeasured
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import (
     BackupRequest,
@@ -85,6 +85,7 @@ class Disks:
         self.seconds_of: dict[str, float] = {}
         self.errors: dict[str, Exception] = {}
         self.begun: list[str] = []
+        self.bytes_read = 0
         self._count = 0
         self.dump_error = ""
         self.doubts: tuple[str, ...] = ()
@@ -138,6 +139,7 @@ class Disks:
         self.running.append(volume)
         self.begun.append(volume)
         self.most_running = max(self.most_running, len(self.running))
+        begin_counting().add(self.bytes_read)
         try:
             await self._hang(volume)
             with unmeasured():  # a real node reports its progress
@@ -194,6 +196,9 @@ class Disks:
         if isinstance(self.tested, Exception):
             raise self.tested
         return self.tested
+
+    async def check_restore(self, _node, volume, _repository, _snapshot):
+        await self._work(volume)
 
     @asynccontextmanager
     async def stage_restore(self, node, volume, repository, found, **_options):
@@ -324,7 +329,10 @@ class BackedUpApps:
         await self.manager.kv.txn((), (session if is_up else DeleteRange(key),))
         await asyncio.sleep(1)
         state = NodeState.READY if is_up else NodeState.DOWN
-        await self.manager.write(Update(replace(self.memory.node(node), state=state)))
+        since = None if is_up else self.now()
+        await self.manager.write(
+            Update(replace(self.memory.node(node), state=state, down_since=since))
+        )
         await asyncio.sleep(5)
 
 

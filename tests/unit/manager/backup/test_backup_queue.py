@@ -3,11 +3,18 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.backup.volumes.admission import Turn, places_of_node, wait_of
 from manager.backup.volumes.coverage import AppVolume
+from manager.backup.volumes.status import backup_status
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import Put
+from shoal.common.aio.copy_watch import unmeasured
 from shoal.model.api.volume_backups import BackupRequest
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.objects import NodeReport
 from tests.polling import until
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
@@ -141,3 +148,33 @@ async def test_deploy_names_what_its_backup_has_waited_for(apps):
     said = "after 60 s, it was still waiting for an earlier backup of volume album_a"
     assert said in apps.cluster.notices
     assert "took more than" not in apps.cluster.notices
+
+
+@simulated
+async def test_memory_of_the_leader_limits_its_checks(apps):
+    async def verify(_turn, **_):
+        checking.append(checking[-1] + 1)
+        with unmeasured():
+            await asyncio.sleep(HOUR)
+        checking.append(checking[-1] - 1)
+
+    checking, leader = [0], apps.memory.node(apps.manager.operations.me)
+    resources = replace(leader.description.resources, memory_bytes=GIGABYTE)
+    description = replace(leader.description, resources=resources)
+    report = encode(NodeReport(description=description, addr=""))
+    await apps.manager.kv.txn((), (Put(keys.describe_key(leader.id).encode(), report),))
+    await apps.deploy(app_with("a", "b", on="w1"))
+    for volume in "ab":
+        apps.storage.repositories[f"shop_{volume}"].verify = verify
+    await apps.schedule(cron="@yearly")
+    assert checking == [0, 1, 0, 1, 0]
+    assert not any(volume.message for volume in backup_status(apps.memory, apps.now()).volumes)
+
+
+@simulated
+async def test_overdue_backup_says_that_it_waits_for_its_turn(apps):
+    await start_long_backups(apps, *"abcd")
+    await asyncio.sleep(HOUR)
+    volumes = backup_status(apps.memory, apps.now(), "album").volumes
+    (late,) = {volume.message for volume in volumes if volume.state == "overdue"}
+    assert "waits for other backups" in late

@@ -114,3 +114,84 @@ async def test_backup_of_another_copy_does_not_prune_the_uploads(apps):
 )
 def test_only_refusals_of_room_mean_a_full_bucket(method, status, code, expected):
     assert is_full(method, status, code) is expected
+
+
+@pytest.mark.parametrize(("gets_further", "prunes"), [(True, 0), (False, 1)])
+def test_uploads_do_not_expire_while_each_attempt_gets_further(gets_further, prunes):
+    @simulated
+    async def run(apps):
+        apps.disks.bytes_read = 10**9
+        repository = await fail_first_backup(apps, Unavailable("connection reset"))
+        repository.has_received_data = True
+        (work,) = await until(
+            lambda: apps.memory.all_keyed(BackupWork),
+            lambda works: works[0].furthest,
+            seconds=None,
+            pause=1,
+        )
+        earlier = work.interrupted_at - UPLOADS_KEPT_FOR
+        await apps.manager.write(Update(replace(work, interrupted_at=earlier)))
+        apps.disks.bytes_read += 10**9 * gets_further
+        await asyncio.sleep(10 * MINUTE)
+        assert repository.prunes == prunes
+
+    run()
+
+
+async def begin_long_backup(apps):
+    """Return the task of a command that waits for a first backup."""
+    await apps.deploy(app_with("data", on="w1"))
+    apps.disks.seconds = 100
+    waiting = apps.cluster.start(apps.schedule(cron="@yearly"))
+    await until(lambda: apps.disks.running, bool, seconds=None, pause=1)
+    return waiting
+
+
+@pytest.mark.parametrize(("seconds", "state"), [(10, "ok"), (2 * MINUTE, "failed")])
+def test_command_waits_for_a_backup_whose_node_is_briefly_down(seconds, state):
+    @simulated
+    async def run(apps):
+        waiting = await begin_long_backup(apps)
+        await apps.set_up(apps.home("shop_data"), is_up=False)
+        await asyncio.sleep(seconds)
+        assert waiting.done() == (state == "failed")
+        if not waiting.done():
+            assert apps.states() == {"shop_data": "waiting"}
+            await apps.set_up(apps.home("shop_data"), is_up=True)
+            await waiting
+        assert apps.states() == {"shop_data": state}
+
+    run()
+
+
+@pytest.mark.parametrize(("returns", "state"), [(True, "ok"), (False, "failed")])
+def test_command_waits_for_a_backup_that_resumes_after_a_lost_contact(returns, state):
+    @simulated
+    async def run(apps):
+        waiting = await begin_long_backup(apps)
+        repository = apps.storage.repositories["shop_data"]
+        apps.disks.errors["shop_data"] = Unavailable("connection reset")
+        repository.has_received_data = True
+        await until(lambda: len(apps.disks.begun), lambda n: n == 2, seconds=None, pause=1)
+        assert (waiting.done(), apps.states()) == (False, {"shop_data": "waiting"})
+        repository.has_received_data = False
+        if returns:
+            apps.disks.errors.clear()
+        await waiting
+        assert apps.states() == {"shop_data": state}
+
+    run()
+
+
+@simulated
+async def test_backup_before_a_restore_reuses_the_uploads_of_a_cancelled_one(apps):
+    await apps.deploy(app_with("data"))
+    await apps.schedule(cron="@yearly")
+    await apps.begin_restore()
+    await apps.restored(when=lambda restore: "present data" in "".join(restore.steps))
+    await asyncio.sleep(2)
+    await apps.call(apps.handlers.cancel)
+    await asyncio.sleep(MINUTE)
+    assert not (await apps.restore()).error
+    assert apps.storage.repositories["shop_data"].indexings == 1
+    assert not any(work.is_unfinished for work in apps.memory.all_keyed(BackupWork))

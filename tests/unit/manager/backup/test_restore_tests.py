@@ -199,3 +199,18 @@ async def test_lasting_doubt_does_not_fill_the_storage(apps) -> None:
     await asyncio.sleep(3 * HOUR)
     assert status(apps).state == "damaged"
     assert len(apps.storage.repositories["shop_data"].saved) == 2
+
+
+@pytest.mark.parametrize(("ran_out_of_room", "tests"), [(True, 1), (False, 3)])
+def test_download_that_ran_out_of_room_is_not_retried_within_hours(ran_out_of_room, tests):
+    @simulated
+    async def run(apps) -> None:
+        await apps.deploy(app_with("data"))
+        await apps.schedule(cron="@yearly")
+        apps.disks.tested = volume_jobs.Tested(
+            obstacle="no room", ran_out_of_room=ran_out_of_room
+        )
+        await asyncio.sleep(13 * HOUR)
+        assert len(apps.disks.tests) == tests
+
+    run()

@@ -130,6 +130,7 @@ async def test_hung_swap_is_a_problem_but_is_never_ended(apps):
     (problem,) = stalls(apps)
     assert "Shoal does not end it" in problem.reason
     assert not any("--cancel" in action.command for action in problem.actions)
+    assert problem.actions[0].command.endswith("shoal restart")
 
     # The next leader stages the files again, while some volumes may be replaced already.
     apps.disks.hanging = {"shop_data"}

@@ -20,8 +20,7 @@ async def test_node_that_reports_no_room_cannot_delete_first(apps) -> None:
         await room.check(volumes, deletes_first=True)
 
 
-@simulated
-async def test_new_leader_continues_after_the_deletion_and_keeps_the_undo(apps) -> None:
+async def scheduled(apps) -> None:
     async def fits(*_) -> list[str]:
         return []
 
@@ -29,6 +28,11 @@ async def test_new_leader_continues_after_the_deletion_and_keeps_the_undo(apps) 
     await apps.schedule()
     apps.write(shop_files="later")
     apps.handlers._check_room = fits
+
+
+@simulated
+async def test_new_leader_continues_after_the_deletion_and_keeps_the_undo(apps) -> None:
+    await scheduled(apps)
     await apps.begin_restore(delete_first=True)
     undo = (await apps.restored(when=lambda _: not apps.content("shop_files"))).undo
 
@@ -40,3 +44,13 @@ async def test_new_leader_continues_after_the_deletion_and_keeps_the_undo(apps) 
     assert (restore.error, restore.undo, apps.content("shop_files")) == ("", undo, "new")
     await apps.restore(backup=undo)
     assert apps.content("shop_files") == "later"
+
+
+@simulated
+async def test_nothing_stops_or_is_deleted_for_a_backup_that_cannot_be_read(apps) -> None:
+    await scheduled(apps)
+    apps.disks.failing.add("shop_files")
+    restore = await apps.restore(delete_first=True, skip_backup=True)
+    assert "input/output error" in restore.error
+    assert "deleted" not in restore.error
+    assert (apps.content("shop_files"), restore.has_stopped) == ("later", False)
