@@ -82,6 +82,7 @@ GROUPS = {
     "Configure apps": (
         Verb("env", "shoal.cli.settings.env", "set, list and import an app's variables"),
         Verb("secret", "shoal.cli.settings.secret", "set, list and remove an app's secrets"),
+        Verb("registry", "shoal.cli.registry", "log in to a registry for private images"),
         Verb("domain", "shoal.cli.domains.command", "add, list and remove an app's domains"),
     ),
     "Data": (

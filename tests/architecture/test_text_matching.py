@@ -58,8 +58,8 @@ NO_DECISIONS = {
     "it only adds a file and a line to a message that begins with a key path": (
         "shoal/common/compose/source_lines.py",
     ),
-    "it rewords advice for a git job, which cannot run `docker login`": (
-        "shoal/cli/git_job/deploy.py:_failure",
+    "it rewords advice for users and git jobs that cannot run `docker login`": (
+        "shoal/cli/apps/registry_logins.py:with_login_advice",
     ),
     "the field holds a tag, not a message": (
         "manager/apps/plan/placement/member_notices.py:_shared",

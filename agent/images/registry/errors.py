@@ -119,8 +119,8 @@ def lookup_error(
     if error.denies_access:
         login = "with the cluster's login" if has_login else "without a login"
         return NotFound(
-            f"{registry} denies access to {name} {login}: run `docker login"
-            f" {reference.domain}` and deploy the app again, or for an app from git, run"
+            f"{registry} denies access to {name} {login}: run `{_login(reference.domain)}` and"
+            " deploy the app again, or for an app from git, run"
             f" `shoal git login`{_helper_failure(error)}"
         )
     if error.status == _NOT_FOUND and reference.tag and not error.is_from_token_service:
@@ -183,9 +183,13 @@ def _pull_limit_advice(domain: str) -> str:
         login, mirror = "docker login", ", or have an admin set registry_mirrors in host.toml"
     return (
         f". Pulls without a login share the limit of their IP address: run `{login}` and repeat"
-        " your command, or for an app from git, run `shoal git login`. If you are logged in,"
-        f" try again later{mirror}"
+        f" your command. Without docker, run `{_login(domain)}`, or for an app from git,"
+        f" `shoal git login`. If you are logged in, try again later{mirror}"
     )
+
+
+def _login(domain: str) -> str:
+    return f"shoal registry login {domain} --username USER"
 
 
 def rate_limited(domain: str, error: RegistryError, advice: str = "") -> ResourceExhausted:

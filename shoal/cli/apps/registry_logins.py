@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 from collections.abc import Callable, Iterable
 
 from shoal.cli.client.api import Client
@@ -12,6 +13,19 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import may_pull, traefik_image
+
+_DOCKER_LOGIN = re.compile(r"(denied for (\S+), [a-z ]+)'docker login'")
+_OWN_LOGIN = "`shoal registry login {registry} --username USER`"
+
+
+def with_login_advice(message: str, advice: str = _OWN_LOGIN) -> str:
+    """Replace `docker login` in a pull error, which has Docker's words."""
+
+    def advised(found: re.Match[str]) -> str:
+        registry = parse_reference(found[2]).domain
+        return found[1] + advice.format(repository=found[2], registry=registry)
+
+    return _DOCKER_LOGIN.sub(advised, message)
 
 
 async def credentials_for(

@@ -1,18 +1,23 @@
-"""Reads the docker CLI's configuration in `~/.docker`: contexts, proxies and logins."""
+"""The docker CLI's configuration in `~/.docker`: contexts, proxies and logins."""
 
 import base64
 import hashlib
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Any, Self, TypeVar
 
 import msgspec
 from msgspec import Struct
 
-from shoal.common.outbound.credential_helper_client import ask_helper
+from shoal.common.linux.synced_files import replace_file
+from shoal.common.outbound.credential_helper_client import (
+    ask_helper,
+    server_of,
+    store_in_helper,
+)
 from shoal.common.outbound.credential_helpers import helper_for
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.json_names import fold_keys
 from shoal.model.formats.registry_auth import RegistryAuth, registry_of
 from shoal.model.formats.text_encoding import decode_text
@@ -95,8 +100,7 @@ class DockerConfig:
     async def credentials(self, address: str) -> RegistryAuth | None:
         """Return the `docker login` credentials for a registry name or URL."""
         registry = registry_of(address).lower()
-        helpers = {"default": self._file.creds_store, **self._file.cred_helpers}
-        if helper := helper_for(registry, helpers):
+        if helper := self._helper_for(registry):
             return await ask_helper(helper, registry, named_by=str(self._path))
         for key, login in self._file.auths.items():
             if registry_of(key).lower() == registry:
@@ -104,6 +108,34 @@ class DockerConfig:
                 if auth.has_credentials:
                     return auth
         return None
+
+    async def store(self, registry: str, username: str, password: str) -> str:
+        """Store a login where `docker login` would, and return the name of that place."""
+        if helper := self._helper_for(registry):
+            await store_in_helper(helper, registry, username, password, str(self._path))
+            return helper
+        document = _read(self._path, dict[str, Any])
+        key = next((key for key in document if key.lower() == "auths"), "auths")
+        logins = (document.get(key) or {}).items()
+        others = {
+            name: login for name, login in logins if registry_of(name).lower() != registry
+        }
+        login = {"auth": base64.b64encode(f"{username}:{password}".encode()).decode()}
+        document[key] = {**others, server_of(registry): login}
+        try:
+            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+            content = msgspec.json.format(msgspec.json.encode(document)) + b"\n"
+            replace_file(self._path.resolve(), content)
+        except OSError as error:
+            raise FailedPrecondition(
+                f"cannot write {self._path}: {error.strerror}. Set DOCKER_CONFIG to a directory"
+                " that you can write to"
+            ) from error
+        return f"{self._path}, without encryption"
+
+    def _helper_for(self, registry: str) -> str:
+        helpers = {"default": self._file.creds_store, **self._file.cred_helpers}
+        return helper_for(registry, helpers)
 
     def _decode(self, registry: str, login: _Login) -> RegistryAuth:
         username, password = login.username, login.password
@@ -113,7 +145,7 @@ class DockerConfig:
             except ValueError:  # the error may quote the password
                 raise InvalidArgument(
                     f"{self._path}: auth of {registry} is not USER:PASSWORD in base64:"
-                    f" run docker login {shlex.quote(registry)}"
+                    f" run shoal registry login {shlex.quote(registry)} --username USER"
                 ) from None
         return RegistryAuth(
             username=username,

@@ -6,16 +6,14 @@ from shoal.cli.apps.app_selection import add_app_argument, add_optional_app, app
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
-from shoal.cli.confirmation import has_terminal
-from shoal.cli.secret_input import read_secret
+from shoal.cli.registry import add_login_arguments, check_login, read_password
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps.git_grants import GrantsChange, GrantsStatus
 from shoal.model.api.apps.git_sources import SourceStatus
-from shoal.model.api.routes.docker_routes import REGISTRY_LOGIN
 from shoal.model.api.routes.git_routes import GRANT_CHANGE, GRANT_LIST, SOURCE_STATUS
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.git.grant_names import parse_grant
 from shoal.model.git.grants import Grant, GrantKind, grant_command
 
@@ -46,12 +44,10 @@ def add_commands(commands: Subcommands) -> None:
             )
     revoke.add_argument("--all", action="store_true", help="all grants and logins")
     add_json_argument(show)
-    login.allow_abbrev = False  # or `--password SECRET` would make the secret a repository
     add = login.add_argument
     add("app", type=app_name, metavar="APP", help="an app that is deployed from git")
     add("login", nargs="+", metavar="REPOSITORY", help="such as ghcr.io/acme/shop")
-    add("-u", "--username", required=True, help="the user at the registry")
-    add("--password-stdin", action="store_true", help="read the password or token from stdin")
+    add_login_arguments(login)
 
 
 async def _grant(client: Client, arguments: argparse.Namespace) -> int:
@@ -73,22 +69,14 @@ def _read_login(arguments: argparse.Namespace) -> None:
             f"a login is for one registry, not for {arguments.registry} and {others[0]}: run"
             " the command for each"
         )
-    if not (arguments.password_stdin or has_terminal()):
-        raise InvalidArgument("without a terminal, give the password with --password-stdin")
-    arguments.password = read_secret("password", multiline=True).strip()  # or a JSON key
+    read_password(arguments)
 
 
 async def _login(client: Client, arguments: argparse.Namespace) -> int:
     grants, registry = _named_grants(arguments), arguments.registry
     username, password = arguments.username.strip(), arguments.password
     await _status(client, arguments.app)
-    login = {"username": username, "password": password, "serveraddress": registry}
-    try:
-        await client.call("POST", REGISTRY_LOGIN.path(), dict, body=login)
-    except ClusterError as error:
-        raise FailedPrecondition(
-            f"nothing was stored, since the login at {registry} has failed: {error}"
-        ) from error
+    await check_login(client, registry, username, password)
     request = GrantsChange(add=grants, username=username, password=password)
     await _change(client, arguments.app, request)
     return _print_next_step(arguments.app)

@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import re
 from collections.abc import Callable, Iterable
 from contextlib import chdir
 from functools import partial
@@ -14,6 +13,7 @@ from typing_extensions import override
 from shoal.cli.apps.deploy import command as deploy
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.progress.display import Display, say
+from shoal.cli.apps.registry_logins import with_login_advice
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.build.own_names import with_own_image_names
 from shoal.cli.client.api import Client
@@ -52,7 +52,6 @@ from shoal.model.git.jobs import (
 
 _PAUSES = (4, 8)
 """For a node that has just failed, as the last leader may have, but still counts as ready."""
-_DOCKER_LOGIN = re.compile(r"(denied for (\S+), [a-z ]+)'docker login'")
 _STORE_VALUES = (
     "A deploy from git has only the repository's files: store other values with"
     " `shoal env set --app {app}` or `shoal secret set --app {app}`. For an `env_file`, run"
@@ -215,10 +214,10 @@ def _lacks_values(error: ClusterError) -> bool:
 def _failure(error: ClusterError, work: DeployCommit) -> Failed:
     # A new leader replaces the job's token.
     lost_token = any(isinstance(one, Unauthenticated) for one in (error, error.__cause__))
-    advice = rf"an admin's `shoal git login {work.app} \2 --username USER`"
+    advice = f"an admin's `shoal git login {work.app} {{repository}} --username USER`"
     if work.review:
         advice = "a login, which review apps get only from credential_helpers in host.toml"
-    message = _DOCKER_LOGIN.sub(rf"\1{advice}", str(error))
+    message = with_login_advice(str(error), advice)
     return Failed(message=message, is_temporary=lost_token or is_temporary(error))
 
 

@@ -83,6 +83,7 @@ shoal secret set db_password
 shoal secret set tls_key --file key.pem
 shoal secret ls
 shoal secret rm db_password
+shoal registry login ghcr.io --username ada --password-stdin < token.txt
 shoal domain add shop.example.com --email you@example.com
 shoal domain add example.com/api:8080 --service api
 shoal domain ls

@@ -19,7 +19,7 @@ RARE = frozenset(
     (
         *("restore", "upgrade", "restart", "install", "uninstall", "host", "export"),
         *("promote", "abort"),  # a canary's deploy prints them
-        *("sandbox", "completion", "dial-stdio"),
+        *("sandbox", "completion", "dial-stdio", "registry"),
         *("access ca", "access oidc"),
         "alerts set",
         *("app ls", "app rm", "app test-restore", "app accept-data"),

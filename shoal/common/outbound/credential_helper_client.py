@@ -1,4 +1,4 @@
-"""Fetches registry credentials from a `docker-credential-*` helper on this host.
+"""Fetches and stores registry credentials with a `docker-credential-*` helper on this host.
 
 The protocol is that of docker/docker-credential-helpers: `PROGRAM get` reads the server's URL
 from stdin and prints JSON. The output may contain a secret, so errors never include it.
@@ -8,6 +8,8 @@ import asyncio
 import contextlib
 import os
 from asyncio.subprocess import DEVNULL, PIPE, Process
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -41,40 +43,65 @@ async def ask_helper(
     Raises:
         FailedPrecondition: the helper is missing, fails or times out.
     """
-    server = _DOCKER_HUB if registry == DEFAULT_DOMAIN else registry
-    try:
-        async with asyncio.timeout(seconds):
-            status, output = await _run(program, server)
-    except TimeoutError as error:
-        reason = f"did not respond within {seconds:g} s"
-        raise _failure(program, server, named_by, reason) from error
-    except OSError as error:
-        is_missing = isinstance(error, FileNotFoundError)
-        reason = "is not installed" if is_missing else f"cannot be run: {error.strerror}"
-        raise _failure(program, server, named_by, reason) from error
+    server = server_of(registry)
+    fail = partial(_failure, program, server, named_by)
+    status, output = await _call(program, "get", server.encode(), seconds, fail)
     if status:
         if output.strip() == _NOT_FOUND:
             return None
-        raise _failure(program, server, named_by, f"failed with exit status {status}")
+        raise fail(f"failed with exit status {status}")
     try:
         answer = msgspec.convert(fold_keys(msgspec.json.decode(output), _Answer), _Answer)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # may quote the output
         reason = "did not print JSON with Username and Secret"
-        raise _failure(program, server, named_by, reason) from None
+        raise fail(reason) from None
     if answer.username == _IS_IDENTITY_TOKEN:
         return RegistryAuth(identity_token=answer.secret)
     auth = RegistryAuth(username=answer.username, password=answer.secret)
     return auth if auth.has_credentials else None
 
 
-async def _run(program: str, server: str) -> tuple[int, bytes]:
+async def store_in_helper(
+    program: str, registry: str, username: str, password: str, named_by: str
+) -> None:
+    """Give the program a registry's credentials. It raises as `ask_helper` does."""
+    server = server_of(registry)
+    fail = partial(_failure, program, server, named_by)
+    request = msgspec.json.encode(
+        {"ServerURL": server, "Username": username, "Secret": password}
+    )
+    status, _ = await _call(program, "store", request, HELPER_SECONDS, fail)
+    if status:
+        raise fail(f"did not store the login: exit status {status}")
+
+
+def server_of(registry: str) -> str:
+    """Return the name under which Docker keeps a registry's login."""
+    return _DOCKER_HUB if registry == DEFAULT_DOMAIN else registry
+
+
+async def _call(
+    program: str, verb: str, request: bytes, seconds: float, fail: Callable[[str], Exception]
+) -> tuple[int, bytes]:
+    try:
+        async with asyncio.timeout(seconds):
+            return await _run(program, verb, request)
+    except TimeoutError as error:
+        raise fail(f"did not respond within {seconds:g} s") from error
+    except FileNotFoundError as error:
+        raise fail("is not installed") from error
+    except OSError as error:
+        raise fail(f"cannot be run: {error.strerror}") from error
+
+
+async def _run(program: str, verb: str, request: bytes) -> tuple[int, bytes]:
     """Return exit status and output. Output beyond the limit is not read."""
     # Helpers look for their settings in the home directory; systemd sets none for the agent.
     environment = {"HOME": str(Path.home()), **os.environ}
     async with child_process(
-        program, "get", stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=environment
+        program, verb, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, env=environment
     ) as process:
-        output = await _exchange(process, server.encode())
+        output = await _exchange(process, request)
         if len(output) > _OUTPUT_LIMIT:
             return 0, b""
         return await process.wait(), output

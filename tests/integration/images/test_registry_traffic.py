@@ -190,6 +190,7 @@ async def test_long_rate_limit_fails_with_a_clear_error(
     assert str(refused.value) == (
         f"registry {host} limits requests (retry in 3600 s): toomanyrequests: slow down. Pulls"
         f" without a login share the limit of their IP address: run `docker login {host}` and"
-        " repeat your command, or for an app from git, run `shoal git login`. If you are logged"
-        " in, try again later"
+        f" repeat your command. Without docker, run `shoal registry login {host} --username"
+        " USER`, or for an app from git, `shoal git login`. If you are logged in, try again"
+        " later"
     )

@@ -1,0 +1,53 @@
+"""`shoal registry login` stores a login where `docker login` and `shoal deploy` look."""
+
+import json
+import os
+from pathlib import Path
+
+import pytest
+
+from shoal.cli.apps.registry_logins import with_login_advice
+from shoal.cli.client.docker_config import DockerConfig
+from shoal.model.errors import FailedPrecondition
+
+
+async def test_login_replaces_only_that_of_its_registry(tmp_path: Path) -> None:
+    file = tmp_path / "config.json"
+    others = {"ghcr.io": {"auth": "YTpi"}}
+    before = {"Auths": {**others, "https://index.docker.io/v1/": {"auth": "YTpi"}}, "x": [1]}
+    file.write_text("\ufeff" + json.dumps(before))
+    await DockerConfig(tmp_path).store("docker.io", "ada", "pä:ss")
+    login = await DockerConfig(tmp_path).credentials("docker.io")
+    assert (login.username, login.password) == ("ada", "pä:ss")
+    after = json.loads(file.read_text())
+    assert after["x"] == [1]
+    assert after["Auths"].keys() == before["Auths"].keys()
+    assert after["Auths"]["ghcr.io"] == others["ghcr.io"]
+    assert file.stat().st_mode & 0o777 == 0o600
+
+
+@pytest.mark.parametrize("status", [0, 1])
+async def test_login_goes_to_the_credential_helper_and_never_into_the_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int
+) -> None:
+    helper, file = tmp_path / "docker-credential-vault", tmp_path / "config.json"
+    helper.write_text(f"#!/bin/sh\ncat >{tmp_path}/$1\nexit {status}\n")
+    helper.chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    file.write_text(before := '{"credsStore": "vault"}')
+    storing = DockerConfig(tmp_path).store("ghcr.io", "ada", "secret")
+    if status:
+        with pytest.raises(FailedPrecondition, match="did not store the login"):
+            await storing
+    else:
+        assert await storing == helper.name
+    sent = json.loads((tmp_path / "store").read_text())
+    assert sent == {"ServerURL": "ghcr.io", "Username": "ada", "Secret": "secret"}
+    assert file.read_text() == before
+
+
+def test_denied_pull_advises_the_login_at_its_registry() -> None:
+    denied = "pull access denied for ghcr.io/a/b, repository does not exist or may require"
+    assert with_login_advice(f"{denied} 'docker login': denied") == (
+        f"{denied} `shoal registry login ghcr.io --username USER`: denied"
+    )
