@@ -111,7 +111,7 @@ class _TableWriter:
                 self._http.report(
                     service,
                     f"it keeps {handover.domain or 'its route'}, because {cause}: deploy a"
-                    f" correction, or run `shoal rollback {app}`",
+                    f" correction, or run the rollback that `shoal status {app}` names",
                 )
 
     def _add(self, service: Service, router: Router) -> None:

@@ -19,7 +19,7 @@ from manager.api.live.snapshot import Picture, difference, snapshot, take_pictur
 from manager.monitoring.checklist import checklist
 from manager.monitoring.node_dependencies import AppDependencies, cluster_dependencies
 from manager.monitoring.problem_watch import ProblemWatch
-from manager.monitoring.problems.readers import for_reader
+from manager.monitoring.problems.readers import for_reader, without_notes
 from shoal.common.aio.broadcast import Broadcast, Relist
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
@@ -51,10 +51,10 @@ class StateHandlers:
     @handles(shoal_routes.PROBLEMS)
     async def problems(self, call: Call) -> web.StreamResponse:
         problems, caller = await _new_watch(self._backend).current(), current_caller()
-        if not caller.is_limited:
-            return call.json(problems)
-        role = Role.VIEWER if caller.is_viewer else Role.DEPLOYER
-        return call.json([for_reader(problem, role) for problem in problems])
+        if caller.is_limited:
+            role = Role.VIEWER if caller.is_viewer else Role.DEPLOYER
+            problems = tuple(for_reader(problem, role) for problem in problems)
+        return call.json(problems if call.flag("notes") else list(map(without_notes, problems)))
 
     @handles(shoal_routes.CHECKLIST)
     async def checklist(self, call: Call) -> web.StreamResponse:

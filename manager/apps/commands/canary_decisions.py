@@ -6,6 +6,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.api_views.canaries import canaries_of, request_counts
+from manager.apps.history.history_store import read_history
+from manager.apps.history.rollback_choice import rollback_advice
 from manager.apps.history.versions import missing_app
 from manager.operations.operations import Operations
 from manager.orchestration.updates.canary_ends import in_phase
@@ -127,7 +129,7 @@ class CanaryDecider:
         if all(canary.phase is CanaryPhase.PROMOTED for canary in canaries):
             raise FailedPrecondition(
                 f"version {canaries[0].app_version} of {self._app} was already promoted;"
-                f" `shoal rollback {self._app}` undoes it"
+                f" `{rollback_advice(read_history(self._view, self._app))}` undoes it"
             )
         return [
             self._ended(canary, CanaryPhase.ABORTED, "aborted by hand")

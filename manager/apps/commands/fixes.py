@@ -16,6 +16,7 @@ from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.files.admin_only_stand_ins import withheld_variables
 from manager.apps.history.history_store import read_history
 from manager.apps.history.releases import is_of_settings
+from manager.apps.history.rollback_choice import rollback_advice
 from manager.apps.history.settings import SECRET, read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.history.versions import running_rollout
@@ -148,10 +149,11 @@ class Fixes:
             specs.append(resolved(copy, spec, None))
         fix = replace(self._intent(specs), is_rollback=True)
         if all(own.action == "keep" for own in (await self._deployer.dry_run(fix)).changes):
+            way_back = rollback_advice(read_history(copy, self._app))
             raise Conflict(
                 f"nothing to roll back: the last change of {specs[0].name} was a restart, or"
                 " one of variables, secrets or domains, which a rollback keeps. Set the earlier"
-                f" value again, or run `shoal rollback {self._app}` for the release before"
+                f" value again, or run `{way_back}` for the release before"
             )
         await self._roll_out(fix)
 

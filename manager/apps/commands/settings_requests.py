@@ -33,7 +33,7 @@ from shoal.model.apps.settings import (
     withheld_error,
     withheld_value,
 )
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import SHOAL_ENV, SHOAL_SECRET, app_of, short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, PermissionDenied
 from shoal.model.formats.wording import did_you_mean, first_names
@@ -64,7 +64,7 @@ class CheckedChange(Struct, frozen=True, kw_only=True):
         return ChangeValues(
             app=AppSpec(name=app, services={}),
             change=self.change,
-            command="shoal env" if kind == VARIABLE else "shoal secret",
+            command=SHOAL_ENV if kind == VARIABLE else SHOAL_SECRET,
             retried=keys or None,
         )
 

@@ -22,6 +22,12 @@ def rollback_version(history: History, number: int) -> AppVersion:
     raise NotFound(f"app {history.app} has no {missing}; its versions are: {kept}")
 
 
+def rollback_advice(history: History) -> str:
+    """Return the usual rollback with its version, so that repeating it goes no further back."""
+    version = _default(history) if history.versions else None
+    return f"shoal rollback {history.app} {version.number if version else 'VERSION'}"
+
+
 def awaiting_data(history: History) -> int:
     """Return the version of the last rollback if that has failed or kept the data; else 0.
 

@@ -96,7 +96,8 @@ def _check_no_server_run(view: View, service: Service) -> None:
     if run := server_run(view, service):
         raise FailedPrecondition(
             f"the one-off task {run} uses the data of {short_name(service.spec)}: wait for"
-            f" that `shoal cp` or `shoal run`, or end it with `docker service rm {run}`"
+            f" that `shoal cp` or `shoal run`, or end that command where it runs. If you"
+            f" have docker, `docker service rm {run}` ends it from here"
         )
 
 

@@ -16,6 +16,7 @@ from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.capabilities import has_capability
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.service_steps import ServiceSteps
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
@@ -173,7 +174,11 @@ def _stop_commands(view: View, source: str) -> Iterator[str]:
         if any(mount.source == source for mount in volume_mounts(service.spec)):
             name = quote(service.spec.name)
             keeps = adopted_volumes(view, service) is not None
-            yield f"docker service scale {name}=0" if keeps else f"docker service rm {name}"
+            steps = ServiceSteps(view, service.spec)
+            if steps.app:
+                yield steps.scale(0).command
+            else:
+                yield f"docker service scale {name}=0" if keeps else f"docker service rm {name}"
 
 
 def _last_known(view: View, node: Node, declared: _Declared) -> list[ListedVolume]:

@@ -89,7 +89,7 @@ class WritableBindAdvice:
         if outgoing:
             yield (
                 f"files that the app writes to {_paths(outgoing)} stay in a volume, and do not"
-                " appear in your folder. Fetch them with `docker cp`, or "
+                " appear in your folder. Fetch them with `shoal cp`, or "
                 + _host_path_advice(outgoing[0], "find them there")
             )
 

@@ -4,6 +4,8 @@ from collections.abc import Callable, Container, Iterator, Mapping
 from ipaddress import ip_address
 from shlex import join
 
+from manager.apps.history.history_store import read_history
+from manager.apps.history.rollback_choice import rollback_advice
 from manager.apps.verdict.verdict import Failed, ServiceVerdict, Waiting, Working
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.recreation.node_copies import global_users, lacking_volumes, left_over
@@ -236,7 +238,7 @@ def _about_deploys(view: View, record: Recreation) -> Iterator[str]:
             yield (
                 f"The backup was taken before the deploy of {app} version {last.number} had"
                 " finished, and no canary is kept. Deploy it again, or if the app does not"
-                f" work, run `shoal rollback {app}`."
+                f" work, run `{rollback_advice(read_history(view, app))}`."
             )
 
 

@@ -58,7 +58,7 @@ def _rolled_back(view: View, canary: Canary, service: Service) -> Problem:
 
 
 def _long_hold(canary: Canary, service: Service) -> Problem:
-    name = service.spec.name
+    name, which = service.spec.name, f"{quote(canary.app)} --version {canary.app_version}"
     return Problem(
         id=f"canary/{name}",
         kind=ProblemKind.CANARY_HELD,
@@ -72,9 +72,10 @@ def _long_hold(canary: Canary, service: Service) -> Problem:
         services=(name,),
         actions=(
             Action(
-                label="Promote or abort",
-                command=f"shoal promote {quote(canary.app)}",
+                label="Promote it",
+                command=f"shoal promote {which}",
                 link=f"/stacks/{canary.app}",
             ),
+            Action(label="Or abort it", command=f"shoal abort {which}"),
         ),
     )

@@ -163,7 +163,7 @@ def _image(task: Task, stored: StoredCause) -> Cause:
         state = "is missing and cannot be pulled"
     if "manifest unknown" in detail:
         detail = f"registry {registry} has no such tag{''.join(detail.partition(';')[1:])}"
-    reason = sentences(capitalized(detail))
+    reason = sentences(capitalized(detail.replace("'docker login'", "a login")))
     return Cause(ProblemKind.IMAGE_MISSING, f"image {name} {state}", reason, name, is_denied)
 
 

@@ -26,6 +26,7 @@ from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.earlier_state import earlier_state, nodes_ahead
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
+from manager.monitoring.problems.failed_values import with_new_values
 from manager.monitoring.problems.first_starts import (
     interrupted_starts,
     slow_canaries,
@@ -123,7 +124,8 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]
-    problems = with_failed_updates(view, with_ways_back(view, problems, facts.now))
+    problems = with_new_values(view, with_ways_back(view, problems, facts.now))
+    problems = with_failed_updates(view, problems)
     problems = with_git_problems(view, facts, problems)
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
 

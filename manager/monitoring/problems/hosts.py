@@ -48,6 +48,17 @@ def bring_back(view: View, node: Node) -> Action:
     return Action(label=f"Power on {node.name}, or restart Shoal there", command=command)
 
 
+def prune(node: Node) -> Action:
+    name = node.name
+    return Action(
+        label="Delete unused images and the build cache",
+        command=f"shoal node prune {quote(name)}",
+        request=Request(path=NODE_PRUNE.path(id=node.id)),
+        confirm=f"This removes the build cache and unused images of {name}. Images that are"
+        " not in a registry would have to be rebuilt.",
+    )
+
+
 def lost_host(
     view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], facts: Facts
 ) -> Problem:
@@ -200,13 +211,6 @@ def filling_disk(
         left = f"{usage.free_inodes} of {usage.inodes} inodes"
     mounted = f", on the file system {usage.file_system}" if usage.file_system else ""
     own = Severity.ERROR if usage.is_disk_full else Severity.WARNING
-    prune = Action(
-        label="Delete unused images and the build cache",
-        command=f"shoal node prune {quote(name)}",
-        request=Request(path=NODE_PRUNE.path(id=node.id)),
-        confirm=f"This removes the build cache and unused images of {name}. Images that are"
-        " not in a registry would have to be rebuilt.",
-    )
     disk = f'"$(stat -c %m {quote(usage.directory)})"'
     look = on_host(view, node, quote(f"du -xah {disk} | sort -h | tail -30"))
     return Problem(
@@ -223,7 +227,7 @@ def filling_disk(
         services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),
         actions=(
-            prune,
+            prune(node),
             Action(label="See what else can be freed", command="shoal df"),
             Action(
                 label="If that is not enough, find and remove the largest files", command=look

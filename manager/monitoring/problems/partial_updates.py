@@ -29,7 +29,10 @@ def partial_updates(view: View, facts: Facts, troubled: Container[str]) -> Itera
                 " that works for all of them, or apply the stored one again."
             )
             actions: tuple[Action, ...] = (
-                Action(label="Apply them again", command=f"shoal env apply --app {name}"),
+                Action(
+                    label="If the cause has passed, apply them again",
+                    command=f"shoal env apply --app {name}",
+                ),
                 Action(
                     label="See the values",
                     command=f"shoal env ls --app {name}",

@@ -1,4 +1,4 @@
-"""Says which role a fix needs, and tells a reader who lacks it whom to ask. Pure."""
+"""Fits a problem's fixes to their reader: to a role, and to a client's release. Pure."""
 
 import re
 from collections.abc import Callable
@@ -17,8 +17,8 @@ _COMMANDS = {
     ),
     Role.DEPLOYER: re.compile(
         r"mkdir |sudo chown "
-        r"|\(?shoal (app|cp|deploy|domain|env|promote|rollback|scale|secret|update)\b"
-        r"|shoal git logs|shoal ingress certificates retry"
+        r"|\(?shoal (abort|app|cp|deploy|domain|env|promote|rollback|scale|secret|update)\b"
+        r"|shoal git logs|shoal registry login|shoal ingress certificates retry"
         r"|docker (login|service)\b"
     ),
 }
@@ -60,3 +60,21 @@ def for_reader(problem: Problem, role: Role) -> Problem:
         for action in problem.actions
     )
     return replace(problem, actions=tuple(actions))
+
+
+def without_notes(problem: Problem) -> Problem:
+    """Put each note into the fields that a client prints if it knows no notes.
+
+    COMPAT(peer 0.6): Clients before 0.7 print only labels with commands.
+    """
+    return replace(problem, actions=tuple(map(_without_note, problem.actions)))
+
+
+def _without_note(action: Action) -> Action:
+    if action.command:
+        note = action.note.removesuffix(".")
+        return replace(action, label=f"{action.label} ({note})") if note else action
+    # A comment does no harm in a shell.
+    return (
+        replace(action, command=f"# {action.note or action.label}") if action.lines else action
+    )

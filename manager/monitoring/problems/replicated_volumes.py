@@ -1,17 +1,25 @@
 """Problems of replicated volumes. Volumes with the same cause share one problem."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from manager.monitoring.problems.hosts import bring_back, prune
 from manager.monitoring.problems.wording import listed, sentences, size
-from manager.state.view import View
+from manager.state.view import View, is_lost
 from manager.volumes.replication.status import (
     promotable_nodes,
     promote_command,
     volume_statuses,
 )
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
-from shoal.model.api.replicated_volumes import CopyState, ReplicatedVolumeStatus, VolumeState
+from shoal.model.api.replicated_volumes import (
+    CopyState,
+    CopyStatus,
+    ReplicatedVolumeStatus,
+    VolumeState,
+)
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
 
 _FILLING = 0.95
 """A volume grows at 80%, so one that is this full has failed to grow."""
@@ -33,7 +41,7 @@ def replication_problems(view: View) -> Iterator[Problem]:
         if (kind := _kind(volume)) is not None:
             groups[kind, volume.copies[0].node].append(volume)
         if volume.used is not None and volume.used >= volume.size * _FILLING:
-            yield _filling(volume, volume.used)
+            yield _filling(view, volume, volume.used)
     for (kind, primary), volumes in groups.items():
         yield _lacking_copies(view, kind, primary, volumes)
 
@@ -55,7 +63,7 @@ def _lacking_copies(
     services = tuple(sorted({name for volume in volumes for name in volume.services}))
     copies = [copy for volume in volumes for copy in volume.copies]
     reasons = _reasons(volumes)
-    severity, actions = Severity.WARNING, [_LOOK]
+    severity, actions = Severity.WARNING, [*_returns(view, copies), _LOOK]
     if kind is ProblemKind.VOLUME_ONE_COPY:
         reasons.append("Until there are two current copies, a failed disk loses the data")
     else:
@@ -78,6 +86,16 @@ def _lacking_copies(
     )
 
 
+def _nodes_of(view: View, copies: Iterable[CopyStatus]) -> Iterator[Node]:
+    return filter(None, map(view.node, dict.fromkeys(NodeID(copy.node) for copy in copies)))
+
+
+def _returns(view: View, copies: Iterable[CopyStatus]) -> Iterator[Action]:
+    """The return of a lost node needs no decision about data, so it comes first."""
+    lost = (node for node in _nodes_of(view, copies) if is_lost(node) and not node.left)
+    return (bring_back(view, node) for node in lost)
+
+
 def _reasons(volumes: Sequence[ReplicatedVolumeStatus]) -> list[str]:
     """Return each different message once. It may begin with a node's name, so keep its case."""
     by_message = defaultdict[str, list[str]](list)
@@ -97,8 +115,12 @@ def _promotions(view: View, volumes: Sequence[ReplicatedVolumeStatus]) -> Iterat
             )
 
 
-def _filling(volume: ReplicatedVolumeStatus, used: int) -> Problem:
+def _filling(view: View, volume: ReplicatedVolumeStatus, used: int) -> Problem:
     errors = (f"On {copy.hostname}: {copy.error}" for copy in volume.copies if copy.error)
+    # The primary also reports the full disk of the other node.
+    prunes = [prune(node) for node in _nodes_of(view, volume.copies)]
+    commands = " && ".join(action.command for action in prunes)
+    room = [Action(label=action.label, command=commands) for action in prunes[:1]]
     return Problem(
         id=f"{ProblemKind.VOLUME_FILLING}/{volume.name}",
         kind=ProblemKind.VOLUME_FILLING,
@@ -111,5 +133,5 @@ def _filling(volume: ReplicatedVolumeStatus, used: int) -> Problem:
         ),
         services=volume.services,
         hosts=tuple(copy.hostname for copy in volume.copies),
-        actions=(_LOOK,),
+        actions=(*room, _LOOK),
     )

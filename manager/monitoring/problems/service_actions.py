@@ -25,7 +25,7 @@ from shoal.model.api.routes.shoal_routes import (
     SERVICE_ROLLBACK,
     SERVICE_SET_SECRET,
 )
-from shoal.model.apps.settings import AppSettings, secret_name
+from shoal.model.apps.settings import AppSettings, secret_key
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import image_of, is_host_port, protocol_of
 from shoal.model.formats.image_reference import parse_reference
@@ -137,14 +137,11 @@ class ServiceActions:
             update = own.change(["--with-registry-auth", "--force"])
             return [Step(f"docker login {quote(registry)}"), update]
         if (branch := self._view.keyed(GitBranch, own.app)) is None:
-            instruction = (
-                f"put a valid login for {registry} into ~/.docker/config.json or its credential"
-                f" helper, and deploy {own.app} again; or enter it in the dashboard"
-            )
-            return [Step(instruction=instruction)]
-        repository = parse_reference(image_of(spec)).name
-        login = ("shoal", "git", "login", branch.source, repository, "--username", "USER")
-        return [Step(join(login)), deploy_step(self._view, own.app)]
+            login = ["registry", "login", registry]
+        else:
+            login = ["git", "login", branch.source, parse_reference(image_of(spec)).name]
+        command = join(("shoal", *login, "--username", "USER"))
+        return [Step(command), deploy_step(self._view, own.app)]
 
     def move_port(self, port: PortConfig, free: int) -> Action:
         same = f"target={port.target_port},protocol={protocol_of(port)}"
@@ -177,8 +174,8 @@ class ServiceActions:
         """A stored secret takes the place of the project's, in all later deploys."""
         own, name = self._steps[0], secret.secret_name
         app = app_of(self._specs[0].labels)
-        key = name.removeprefix(secret_name(app, ""))
-        if key != name and self._view.keyed(AppSettings, app) is not None:
+        key = secret_key(app, name)
+        if key and self._view.keyed(AppSettings, app) is not None:
             return [Step(join(("shoal", "secret", "set", key, "--app", app)))]
         if own.app:
             then = how_to_deploy(self._view, app)

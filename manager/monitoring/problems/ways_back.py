@@ -174,11 +174,13 @@ def _rollbacks(view: View, release: _Release, now: datetime) -> Iterator[Action]
         f"Version {new.number} may have migrated data. A rollback leaves the data as it is now,"
         f" so version {old.number} must be able to use it"
     )
-    git = "Revert the commit too, or the next deploy from git brings it back"
+    again = f"Correct the project too, or the next deploy brings version {new.number} back"
+    if view.keyed(GitBranch, app):
+        again = "Revert the commit too, or the next deploy from git brings it back"
     yield Action(
         label=f"Roll back to version {old.number}",
         command=join(("shoal", "rollback", app, str(old.number))),
-        note=sentences(data * is_migrated, git if view.keyed(GitBranch, app) else ""),
+        note=sentences(data * is_migrated, again),
         link=f"/stacks/{app}/versions?to={old.number}",
     )
     if is_migrated and (backups := backups_of(view, history, old, now)):

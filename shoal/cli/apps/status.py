@@ -38,6 +38,7 @@ from shoal.model.formats.wording import first_names
 
 _LOG_LINES = 5
 _NAMED = 5
+_NOTES = {"notes": "1"}
 _AT_REST = ("running", "completed", "scheduled")
 _WITHOUT_MANAGER = (
     "Running tasks keep running, and nodes restart most crashed containers of apps. After a"
@@ -77,7 +78,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _check_and_show(client: Client, arguments: argparse.Namespace) -> int:
     """If this node has no manager, add to the error what that means for its tasks."""
-    client.read_ahead(API_VERSIONS.path(), PROBLEMS.path(), *_reads_of_apps(arguments))
+    client.read_ahead(
+        API_VERSIONS.path(), (PROBLEMS.path(), _NOTES), *_reads_of_apps(arguments)
+    )
     try:
         await check_manager(client)
         return await _show(client, arguments)
@@ -110,7 +113,8 @@ async def _lack_of_manager(client: Client) -> str:
 
 
 async def _show(client: Client, arguments: argparse.Namespace) -> int:
-    problems, apps = await client.get(PROBLEMS.path(), list[Problem]), list[AppStatus]()
+    problems = await client.get(PROBLEMS.path(), list[Problem], query=_NOTES)
+    apps = list[AppStatus]()
     has_quorum = all(problem.id != NO_QUORUM for problem in problems)
     is_named = bool(arguments.target or app_flag(arguments))
     if has_quorum and is_named:

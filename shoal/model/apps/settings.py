@@ -69,6 +69,12 @@ def secret_name(app: str, key: str) -> str:
     return object_name(f"{app}_{key}", _SECRET_NAME_LENGTH)
 
 
+def secret_key(app: str, name: str) -> str:
+    """Return the key of an app's secret from its Swarm name; empty if that does not show it."""
+    key = name.removeprefix(f"{app}_")
+    return key if secret_name(app, key) == name else ""
+
+
 def configures_compose(name: str) -> bool:
     """Whether a variable tells `shoal deploy` which files to read, and so cannot be stored."""
     return name.startswith("COMPOSE_") or name in ("PWD", "SHOAL_STATIC_IMAGE")

@@ -143,7 +143,7 @@ async def test_abort_names_its_version_and_succeeds_if_the_old_one_runs(
 
 def test_abort_says_how_to_undo_services_that_were_already_updated():
     verdict = replace(failed("aborted", rolled_back=True), status=replace(STATUS, version=0))
-    assert aborted(verdict).summary.endswith("`shoal rollback shop` undoes them")
+    assert aborted(verdict).summary.endswith("`shoal history shop` lists versions to return to")
 
 
 @pytest.mark.parametrize("lines", [(), ("\x1b[31mno such table",)])

@@ -41,7 +41,8 @@ def test_half_applied_value_is_a_problem_and_is_listed_as_failed(capsys):
         await deploy(app, "web:1")
         await app.set(WEB="crash")
         (card,) = await cards()
-        assert card.actions[0].command == "shoal env apply --app shop"
+        assert card.actions[0].command == "shoal env set NAME=VALUE --app shop"
+        assert card.actions[1].command == "shoal env apply --app shop"
         setting = (await app.listed())["WEB"]
         assert services_text(setting) == "web (failed), worker"
         explain_failed([setting])

@@ -4,6 +4,8 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from manager.apps.history.history_store import read_history
+from manager.apps.history.rollback_choice import rollback_advice
 from manager.apps.plan.order.drops import Need, Needed
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.apps.rollout.states import Effect
@@ -111,9 +113,10 @@ class NetworkRelease:
             return  # it was not changed, or was rolled back
         for client in map(self._services.__getitem__, order.cuts_off):
             if client.phase is Phase.FAILED and not client.is_removal:
+                way_back = rollback_advice(read_history(self._view, stored.app))
                 self._warn(
                     f"the old version of {client.name} cannot reach {own.name}, which {fate}."
-                    f" Deploy a correction, or run `shoal rollback {stored.app}`"
+                    f" Deploy a correction, or run `{way_back}`"
                 )
 
     def _warn(self, warning: str) -> None:

@@ -65,6 +65,6 @@ def aborted(verdict: Verdict) -> Verdict:
     app, current = verdict.status.name, verdict.status.version
     rest = f"{app} is at version {current}"
     if not current:  # no version matches the services
-        rest = f"its other changes stay, and `shoal rollback {app}` undoes them"
+        rest = f"its other changes stay, and `shoal history {app}` lists versions to return to"
     summary = f"Aborted version {canaries[0].version}; {rest}"
     return replace(verdict, succeeded=True, summary=summary)

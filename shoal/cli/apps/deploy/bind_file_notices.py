@@ -83,7 +83,7 @@ def _left_out(scan: Scan) -> str:
         rule = "only files that Git tracks are sent"
     return (
         f"{label}: the app has written to its volume, so {rule}. {listed}. To send a file that"
-        " is not data, add it to Git or use docker cp"
+        " is not data, add it to Git or use shoal cp"
     )
 
 

@@ -358,7 +358,8 @@ DNS_RESUME = Route("POST", "/shoal/v1/dns/resume", ADMIN, feature="dns")
 PROBLEMS = Route(
     "GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
 )
-"""List [problems](docs/reference/problems.md)."""
+"""List [problems](docs/reference/problems.md). Without `notes=1`, the `Note` of a fix is also
+in its `Label`, or as a comment in an empty `Command`."""
 NODE_DEPENDENCIES = Route(
     "GET", "/shoal/v1/node-dependencies", VIEWER, stream=True, scope=Scope.HANDLER
 )

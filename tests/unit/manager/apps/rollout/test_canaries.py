@@ -306,7 +306,7 @@ async def test_hold_waits_for_promotion_and_keeps_other_services_back(cluster: C
     for _ in range(2):  # a client repeats the request when it loses its connection
         assert (await cluster.decide("promote", 2)).succeeded
     assert {shop.images()[name] for name in cluster.names()} == {"new"}
-    with pytest.raises(FailedPrecondition, match="already promoted; `shoal rollback shop`"):
+    with pytest.raises(FailedPrecondition, match="promoted; `shoal rollback shop 1`"):
         await cluster.decide("abort")
 
 

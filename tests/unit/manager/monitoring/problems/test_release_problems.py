@@ -81,7 +81,10 @@ def test_broken_old_version_hides_the_rolled_back_canary() -> None:
 def test_hold_is_a_warning_after_a_day() -> None:
     assert not problems(WEB, TASK, HELD, now=DAY - 1)
     (problem,) = problems(WEB, TASK, HELD, now=DAY)
-    assert (problem.kind, problem.actions[0].command) == ("canary-held", "shoal promote shop")
+    assert (problem.kind, problem.actions[0].command) == (
+        "canary-held",
+        "shoal promote shop --version 7",
+    )
 
 
 def test_service_that_stays_at_max_is_a_warning() -> None:
