@@ -45,6 +45,7 @@ class OutsideServices:
         send_syn: opens a connection from a manager to an address.
         backups: the manager that took each backup.
         storage_error: raised instead of saving a backup.
+        alert_error: raised instead of delivering an alert.
         addresses: the IP addresses of each domain.
     """
 
@@ -53,6 +54,7 @@ class OutsideServices:
         self.backups: list[NodeID] = []
         self.alerts: list[Message] = []
         self.storage_error: Exception | None = None
+        self.alert_error: Exception | None = None
         self.dns = MemoryProvider()
         self.addresses: dict[str, set[str]] = {}
         self._alert_files: dict[NodeID, bytes] = {}
@@ -99,6 +101,8 @@ class OutsideServices:
         self, _channel: AlertChannel, message: Message | None, _now: datetime
     ) -> None:
         await asyncio.sleep(0.1)
+        if self.alert_error is not None:
+            raise self.alert_error
         if message is not None:
             self.alerts.append(message)
 

@@ -31,6 +31,7 @@ class Behaviour(msgspec.Struct, frozen=True, kw_only=True):
         retryable: whether a retry of these failures may succeed.
         runs: run time until the container exits by itself; None: forever.
         exit_code: the exit code when it exits by itself.
+        exit_cause: what the node adds to that code.
         unhealthy: it exits because its health check failed.
         progress_seconds: how long `progress` of its image pull keeps changing.
     """
@@ -43,6 +44,7 @@ class Behaviour(msgspec.Struct, frozen=True, kw_only=True):
     retryable: bool = False
     runs: float | None = None
     exit_code: int = 0
+    exit_cause: str = ""
     unhealthy: bool = False
     progress_seconds: float = 0
 
@@ -230,6 +232,8 @@ class FakeController:
             reason = f"task: non-zero exit ({container.exit_code}): {Why.EXIT_CODE_LOST()}"
             raise RuntimeFailure(reason, exit_code=container.exit_code)
         error = f"task: non-zero exit ({container.exit_code})" if container.exit_code else ""
+        if error and self._behaviour.exit_cause:
+            error += f": {self._behaviour.exit_cause}"
         if self._behaviour.unhealthy:
             error = "unhealthy container"
         task = self._host.assignments().tasks.get(self._task.id, self._task)

@@ -35,6 +35,9 @@ class _End(asyncio.Transport):
     def get_protocol(self) -> asyncio.Protocol:
         return self.protocol
 
+    def set_protocol(self, protocol: asyncio.Protocol) -> None:
+        self.protocol = protocol
+
     def pause_reading(self) -> None:
         """Do nothing, because nothing is buffered."""
 

@@ -78,6 +78,7 @@ class AgentApis(OutsideServices):
         self._programs = programs
         self._network = network
         self._group = group
+        self.more_answers: Callable[[NodeID, str], Answer | None] = lambda *_: None
 
     @override
     def environment(self, node, kv, memory, clock, random, **replaced) -> Environment:
@@ -141,6 +142,8 @@ class AgentApis(OutsideServices):
         query = dict(parse_qsl(url.query))
         if url.path.startswith(_OF_MANAGERS):
             return await self._pass_on(node, Request(method, target, [JSON_CONTENT], body))
+        if (scripted := self.more_answers(node, target)) is not None:
+            return scripted
         if url.path == "/version":
             return 200, {"GitCommit": f"shoal-{__version__}"}
         if url.path == CANARY_PROBE.path():
