@@ -15,11 +15,13 @@ from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import may_pull, traefik_image
 
 _DOCKER_LOGIN = re.compile(r"(denied for (\S+), [a-z ]+)'docker login'")
-_OWN_LOGIN = "`shoal registry login {registry} --username USER`"
 
 
-def with_login_advice(message: str, advice: str = _OWN_LOGIN) -> str:
-    """Replace `docker login` in a pull error, which has Docker's words."""
+def with_login_advice(message: str, advice: str) -> str:
+    """Replace `docker login` in a pull error, which has Docker's words.
+
+    `advice` may contain `{repository}` and `{registry}`.
+    """
 
     def advised(found: re.Match[str]) -> str:
         registry = parse_reference(found[2]).domain

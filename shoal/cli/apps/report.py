@@ -12,6 +12,7 @@ from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
 from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.progress.display import open_display, say, say_lines
+from shoal.cli.apps.registry_logins import with_login_advice
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.apps.targets import Target, app_status, list_replicas
 from shoal.cli.apps.tasks.log_reader import read_log
@@ -78,7 +79,7 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
         if not rollout.creates_app:
             await suggest_app(rollout.client, error, rollout.app)
         current_result().note_error(error)
-        say_lines(f"shoal: {error}")
+        say_lines(f"shoal: {with_login_advice(str(error), rollout.login_advice)}")
         if isinstance(error, BuildFailed):
             current_result().code = "BuildFailed"
             _note_failure(ServiceFailure(service=error.service, message=str(error)))

@@ -104,6 +104,7 @@ class RolloutClient:
     """
 
     confirmation_advice = "Add --yes to accept all risks"
+    login_advice = "`shoal registry login {registry} --username USER`"
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
         self.client = client

@@ -101,6 +101,7 @@ class _Rollout(RolloutClient):
     def __init__(self, client: Client, app: str, work: DeployCommit) -> None:
         super().__init__(client, app)
         self.request_id = work.request_id
+        self.login_advice = _login_advice(work)
         self.confirmed: tuple[str, ...] = work.confirmed
         self.risks: dict[str, RiskyChange] = {}
 
@@ -211,13 +212,16 @@ def _lacks_values(error: ClusterError) -> bool:
     return any(isinstance(cause, lacking) for cause in causes_of(error))
 
 
+def _login_advice(work: DeployCommit) -> str:
+    if work.review:
+        return "a login, which review apps get only from credential_helpers in host.toml"
+    return f"an admin's `shoal git login {work.app} {{repository}} --username USER`"
+
+
 def _failure(error: ClusterError, work: DeployCommit) -> Failed:
     # A new leader replaces the job's token.
     lost_token = any(isinstance(one, Unauthenticated) for one in (error, error.__cause__))
-    advice = f"an admin's `shoal git login {work.app} {{repository}} --username USER`"
-    if work.review:
-        advice = "a login, which review apps get only from credential_helpers in host.toml"
-    message = with_login_advice(str(error), advice)
+    message = with_login_advice(str(error), _login_advice(work))
     return Failed(message=message, is_temporary=lost_token or is_temporary(error))
 
 

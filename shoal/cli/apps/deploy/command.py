@@ -47,7 +47,6 @@ from shoal.cli.apps.dry_run import report_plan
 from shoal.cli.apps.json_result import add_json_result, current_result
 from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
-from shoal.cli.apps.registry_logins import with_login_advice
 from shoal.cli.apps.report import report, warn
 from shoal.cli.apps.rollout import (
     RolloutClient,
@@ -78,7 +77,6 @@ from shoal.model.api.routes.shoal_routes import (
 )
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
-from shoal.model.errors import ClusterError
 from shoal.model.ingress.api import IngressStatus
 
 
@@ -113,11 +111,7 @@ def _run(arguments: argparse.Namespace) -> int:
             connect_and_note(arguments, error.app)
         raise
     current_result().app = folder.name
-    try:
-        return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
-    except ClusterError as error:
-        error.args = (with_login_advice(str(error)),)
-        raise
+    return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
 
 
 def project_folder(

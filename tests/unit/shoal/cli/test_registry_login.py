@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.apps.registry_logins import with_login_advice
+from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.model.errors import FailedPrecondition
 
@@ -48,6 +49,6 @@ async def test_login_goes_to_the_credential_helper_and_never_into_the_file(
 
 def test_denied_pull_advises_the_login_at_its_registry() -> None:
     denied = "pull access denied for ghcr.io/a/b, repository does not exist or may require"
-    assert with_login_advice(f"{denied} 'docker login': denied") == (
-        f"{denied} `shoal registry login ghcr.io --username USER`: denied"
-    )
+    assert with_login_advice(
+        f"{denied} 'docker login': denied", RolloutClient.login_advice
+    ) == (f"{denied} `shoal registry login ghcr.io --username USER`: denied")
