@@ -284,3 +284,17 @@ def test_build_after_no_cache_build_reuses_its_images(builds: Builds, tmp_path: 
     renewed = builds.run(project, no_cache=True)
     assert builds.output == ["common"]
     assert builds.run(project) == renewed
+
+
+@pytest.mark.release
+def test_services_with_one_build_share_it_and_keep_their_names(
+    host: Cluster, builds: Builds, tmp_path: Path
+) -> None:
+    compose = "{name: same, services: {a: {build: .}, b: {build: {tags: [same-too]}}}}"
+    files = {"compose.yaml": compose, "Dockerfile": "FROM busybox\nRUN echo built"}
+    built = builds.run(project_of(tmp_path, files), no_cache=True)
+    exports = [e for e in builds.events if isinstance(e, Step) and "exporting" in e.name]
+    assert [step.state for step in exports].count("done") == 1
+    assert [image.name for image in built.values()] == ["same-a", "same-b"]
+    ids = host.docker("m1", "image", "inspect", "-f", "{{.Id}}", "same-a", "same-b", "same-too")
+    assert ids.split() == [built["a"].id] * 3
