@@ -50,8 +50,8 @@ class Manager:
             return self.definition
         return LostDataRestore(restore=await self.get(body.app, RestoreStatus))
 
-    async def get(self, path, kind):
-        if path == shoal_routes.TOKEN_LIST.path():
+    async def get(self, path, kind, query=None):
+        if path in (shoal_routes.TOKEN_LIST.path(), shoal_routes.RUNNING_COPIES.path()):
             return []
         if path == git_routes.SOURCE_LIST.path():
             return [SourceStatus(app="blog", url="")]
