@@ -64,6 +64,8 @@ class Why(Enum):
     PORT_IN_USE = "host-mode port {subject}/{detail} in use"
     MAX_REPLICAS = "max replicas per node ({subject}) reached"
     CONSTRAINT = "constraint {subject}"
+    PLUGIN_FAILS = "missing plugin {subject}: {detail}"
+    NO_PLUGIN = "missing plugin {subject}"
     NO_PORT_ADDRESS = "the IP address {subject} of its port is missing"
     FOR_ONE_SIDECAR = "with its sidecars, service {subject}: {inner}"
     FOR_SIDECARS = "with its sidecars, {inner}"

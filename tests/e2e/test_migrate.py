@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -139,3 +140,77 @@ def test_stack_migrates_from_swarm_with_its_data_and_back(
     (tmp_path / "export/secrets/shop_password").write_text("hello")
     deploy(swarm, tmp_path / "export/shop.yaml")
     assert swarm.docker("m1", *specs) == before
+
+
+ONE_OFFS = """
+version: "3.8"
+x-run: &run
+  image: busybox
+  entrypoint: [sh, -c]
+  volumes: [data:/data]
+services:
+  web:
+    image: busybox
+    init: true
+    command: [httpd, -f]
+    depends_on: [seed]
+    ports: ["80"]
+    networks: [default, fixed]
+    volumes: [data:/data]
+  seed:
+    <<: *run
+    command: [echo seed >>/data/runs]
+    environment: {B: b, A: a}
+    deploy: {restart_policy: {condition: none}, update_config: {parallelism: 2}}
+  retried:
+    <<: *run
+    command: [echo retried >>/data/runs]
+    deploy: {mode: global, restart_policy: {condition: on-failure, max_attempts: 3}}
+  failed:
+    <<: *run
+    command: [echo failed >>/data/runs; exit 1]
+    deploy: {restart_policy: {condition: none}}
+  idle:
+    <<: *run
+    command: [echo idle >>/data/runs]
+    deploy: {restart_policy: {condition: none}}
+volumes: {data: }
+networks: {fixed: {ipam: {config: [{subnet: 10.77.0.0/24}]}}}
+"""
+
+
+@pytest.mark.release
+def test_ended_services_run_neither_at_the_import_nor_at_a_deploy_nor_on_the_way_back(
+    images: None, tmp_path: Path
+) -> None:
+    (file := tmp_path / "shop.yaml").write_text(ONE_OFFS)
+    count = ("run", "--rm", "--network=none", "-v", "shop_data:/data", "busybox")
+    count += ("sh", "-c", "sort /data/runs")
+    once, hosts = "failed\nidle\nretried\nseed", Cluster(f"o{os.getpid() % 100000}")
+    with ExitStack() as stack:
+        stack.callback(hosts.sandbox, "down")
+        hosts.up(1, 0, "--bare")
+        swarm = stack.enter_context(docker_swarm(hosts))
+        swarm.load("busybox-latest")
+        deploy(swarm, file)
+        swarm.await_running("m1", "shop_web", 1)
+        states = ("stack", "ps", "--format={{.DesiredState}}", "shop")
+        eventually(lambda: swarm.docker("m1", *states).count("Shutdown"), lambda n: n == 4)
+        swarm.docker("m1", "service", "scale", "-d", "shop_idle=0")
+        hosts.docker("m1", "swarm", "init")
+        words = ["import", "swarm", "--yes", "--from", swarm.hosts["m1"]["docker_host"]]
+
+        said = shoal(hosts, "m1", *words)
+        assert "shop_seed (has ended in the Swarm" in said
+        assert "a copy of volume shop_data needs about 25 B of room" in said
+        for _ in range(2):
+            said = shoal(hosts, "m1", "deploy", "-f", str(file), "--app=shop", "--yes")
+            assert "seed had ended in the Swarm and is unchanged" in said
+            assert hosts.docker("m1", *count) == once, said
+        assert "30000->80" in hosts.docker("m1", "service", "ls")
+        said = shoal(hosts, "m1", "export", str(tmp_path / "export"))
+        assert "shop_web: depends_on is left out" in said
+
+        assert "replaced by Shoal's, about" in shoal(hosts, "m1", *words, "--back")
+        assert swarm.docker("m1", *count) == once
+        assert swarm.docker("m1", *states).count("Running") == 1

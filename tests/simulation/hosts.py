@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Protocol
 
 from msgspec import json
+from msgspec.structs import replace
 from typing_extensions import override
 
 from agent.cluster.running_node import RunningNode
@@ -287,6 +288,11 @@ class Host:
         )
         agent = RunningNode(self._identity, worker, managers, links, self._rng)
         await self._run_agent(agent)
+
+    def add_plugin(self, kind: str, name: str) -> None:
+        described = self._report.description
+        engine = replace(described.engine, plugins=(*described.engine.plugins, (kind, name)))
+        self._report = replace(self._report, description=replace(described, engine=engine))
 
     def _describe(self) -> Description:
         routes = routes_of(self.node, asyncio.get_running_loop().time())

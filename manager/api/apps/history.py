@@ -10,6 +10,7 @@ from manager.apps.api_views.history import history, shown_failures
 from manager.apps.api_views.job_runs import job_names, job_runs
 from manager.apps.history.versions import missing_app, stored_versions
 from manager.operations.operations import Operations
+from manager.state.lifecycle.dependencies import stored_dependencies
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
@@ -24,6 +25,11 @@ class HistoryHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
+
+    @handles(history_routes.APP_DEPENDENCIES)
+    async def dependencies(self, call: Call) -> web.StreamResponse:
+        view = (await self._backend.read(call)).memory
+        return call.json(stored_dependencies(view, call.parts["app"]))
 
     @handles(history_routes.APP_HISTORY)
     async def versions(self, call: Call) -> web.StreamResponse:

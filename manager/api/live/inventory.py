@@ -122,6 +122,7 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
                 name=name,
                 nodes=(answer.node,),
                 detail=volume["Driver"],
+                driver=volume["Driver"],
                 size=sizes.get(name),
                 created_at=_time(created),
                 app=(volume.get("Labels") or {}).get(APP_LABEL, ""),

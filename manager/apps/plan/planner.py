@@ -23,6 +23,7 @@ from manager.apps.plan.address_planning import (
     plan_addresses,
     with_stop_first,
 )
+from manager.apps.plan.imported_jobs import stays_ended
 from manager.apps.plan.name_clashes import name_clash_notices
 from manager.apps.plan.network_sizes import growth_changes
 from manager.apps.plan.reruns import NeedsAdmin, Reruns
@@ -190,6 +191,7 @@ class Planner:
         self._steps: dict[str, ServiceStep] = {}
         self._reruns = Reruns(view, self._draft, state, target, self._steps, needs_admin)
         self._refusals: list[str] = []
+        self._ended_notices: dict[str, str] = {}
         self._addresses = PlannedAddresses()
 
     def plan(self) -> DeployPlan:
@@ -221,6 +223,7 @@ class Planner:
             notices=(
                 *notices,
                 *self._reruns.notices(),
+                *filter(None, self._ended_notices.values()),
                 *self._addresses.notices,
                 *name_clash_notices(self._draft, last.app),
             ),
@@ -316,9 +319,20 @@ class Planner:
         spec = resolved(self._draft, service.spec, before)
         if own_ids := self._own_ids.get(spec.name):
             spec = with_payload_ids(spec, own_ids)
-        action = Action.CREATE
         if before is not None:
             _check_owner(before, spec)
+            if self._stays_ended(spec, before):
+                waits = self._reruns.depends_on(service)
+                return ServiceStep(
+                    action=Action.KEEP, spec=before.spec, before=before, depends_on=waits
+                )
+        return self._service_step(service, spec, before)
+
+    def _service_step(
+        self, service: AppService, spec: ServiceSpec, before: Service | None
+    ) -> ServiceStep:
+        action = Action.CREATE
+        if before is not None:
             spec = self._keeping_job(spec, before)
             spec = with_force_update(spec, self._force_update(service, spec, before))
             action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
@@ -353,6 +367,13 @@ class Planner:
             depends_on=self._reruns.depends_on(service),
             credentials=self._target.intent.credentials.get(spec.name, ""),
         )
+
+    def _stays_ended(self, spec: ServiceSpec, before: Service) -> bool:
+        target = self._target
+        if not target.deploy or isinstance(target.intent, Restore):
+            return False
+        stays, self._ended_notices[spec.name] = stays_ended(self._view, target, spec, before)
+        return stays and not self._reruns.is_due(spec.name)
 
     def _check_schedules(self, spec: ServiceSpec, before: Service | None) -> None:
         if not isinstance(self._target.intent, Restore):  # a backup's specs are not new

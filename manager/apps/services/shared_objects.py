@@ -23,9 +23,18 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID
 from shoal.model.objects import Config, Network, Secret
-from shoal.model.spec.network import NetworkSpec, with_ipv6_option
+from shoal.model.spec.network import (
+    ENABLE_IPV4,
+    ENABLE_IPV6,
+    VXLAN_IDS,
+    IPAMConfig,
+    NetworkSpec,
+    with_ipv6_option,
+)
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.validate.network import check_network
+
+_OPTIONS_OF_SWARM = (ENABLE_IPV4, ENABLE_IPV6, VXLAN_IDS)
 
 
 class Payloads(NamedTuple):
@@ -49,6 +58,7 @@ def network_changes(
         check_subnets(view, spec)
         network = Network(id=NetworkID(ids.new()), created_at=now, updated_at=now, spec=spec)
         return (Create(network),)
+    spec = _with_chosen_values(spec, present.spec)
     changed = replace(present.spec, labels=spec.labels, attachable=spec.attachable)
     if fixed := differing_fields(changed, spec):
         raise InvalidArgument(
@@ -58,6 +68,28 @@ def network_changes(
     if present.spec == spec or app_of(present.spec.labels) != app_of(spec.labels):
         return ()
     return (Update(replace(present, spec=spec, updated_at=now)),)
+
+
+def _with_chosen_values(spec: NetworkSpec, present: NetworkSpec) -> NetworkSpec:
+    """Keep the subnets, gateways and options that a Swarm chose, where the file names none.
+
+    Docker's API does not tell them from a user's, so an imported network has them in its spec.
+    A subnet from there always has a gateway.
+    """
+    options = {k: v for k, v in spec.options.items() if k not in _OPTIONS_OF_SWARM}
+    if options == {k: v for k, v in present.options.items() if k not in _OPTIONS_OF_SWARM}:
+        spec = replace(spec, options=present.options)
+    wanted = {config.subnet: config for config in spec.ipam.config if config != IPAMConfig()}
+    families = {":" in subnet for subnet in wanted}
+    for config in present.ipam.config:
+        asked = wanted.pop(config.subnet, None)
+        if asked is None and (":" in config.subnet) not in families and config.gateway:
+            asked = IPAMConfig(subnet=config.subnet)
+        if asked is None or replace(asked, gateway=asked.gateway or config.gateway) != config:
+            return spec
+    if wanted:
+        return spec
+    return replace(spec, ipam=replace(spec.ipam, config=present.ipam.config))
 
 
 def _replacement_advice(view: View, present: Network, spec: NetworkSpec) -> str:

@@ -94,13 +94,27 @@ def _against(
         case ProblemKind.NO_HOST:
             yield from _activations(view, service, task)
             yield from volume_actions(view, task)
-            yield make.edit(
-                "Edit the placement", ["--constraint-rm", "CONSTRAINT"], setting(CONSTRAINTS)
-            )
+            yield from _against_refusal(task, make)
         case ProblemKind.ROLLOUT_STUCK | ProblemKind.BELOW_REPLICAS:
             yield from _against_delay(service, cause, make)
         case _:
             yield from _against_failure(view, standing, cause, task, make)
+
+
+def _against_refusal(task: Task | None, make: ServiceActions) -> Iterator[Action]:
+    refusal = parse_cause(task.status.err if task else "")
+    if plugin := refusal.find(Why.NO_PLUGIN, Why.PLUGIN_FAILS):
+        verb = "Install and enable" if plugin.kind is Why.NO_PLUGIN else "Repair"
+        yield Action(
+            label=f"{verb} the plugin {plugin.subject}",
+            command="",
+            note=f"An admin must {verb.lower()} it on a node that may run the service. The"
+            " node label shoal.plugins copies a manager's plugin to all nodes.",
+        )
+    if not plugin or refusal.find(Why.CONSTRAINT):
+        yield make.edit(
+            "Edit the placement", ["--constraint-rm", "CONSTRAINT"], setting(CONSTRAINTS)
+        )
 
 
 def _against_delay(service: Service, cause: Cause, make: ServiceActions) -> Iterator[Action]:

@@ -202,9 +202,12 @@ def _restarts_always(spec: ServiceSpec) -> bool:
 
 
 def _was_changed_by_cli(view: View, service: Service) -> bool:
-    """Whether no rollout wrote the spec. One of `docker stack deploy` stays as in Swarm."""
-    if not may_run_once(service.spec):
-        return False
+    """A service of `docker stack deploy` without a restart policy stays as in Swarm."""
+    return may_run_once(service.spec) and is_written_by_cli(view, service)
+
+
+def is_written_by_cli(view: View, service: Service) -> bool:
+    """Whether the spec came through the Engine API, as that of `shoal import` does."""
     journal, digest = view.keyed(SpecJournal, journal_key(service)), spec_digest(service.spec)
     writers = [
         entry.by

@@ -155,7 +155,7 @@ def plugins(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     for name in demand.plugins:
         if name not in reported(node, VOLUME, LOG):
             problem = reported(node, PROBLEM).get(name)
-            return Why.OTHER(f"missing plugin {name}" + (f": {problem}" if problem else ""))
+            return Why.PLUGIN_FAILS(name, problem) if problem else Why.NO_PLUGIN(name)
     return None
 
 

@@ -127,7 +127,8 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
     if removal.versions:
         yield f"- {remove} its history of {counted(removal.versions, 'version')}"
     for volume in removal.volumes:
-        yield f"- {remove} volume {volume} with its data"
+        fate = removal.outside_files.get(volume)
+        yield f"- {remove} volume {volume}" + (f"; {fate}" if fate else " with its data")
     yield from _kept(removal, keep)
 
 

@@ -135,7 +135,7 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
         services_stopped(client, hold),
         client.stream("GET", VOLUME_BACKUP.path(), query=volume.query) as archive,
         aclosing(
-            shown_stream(f"Saving {volume.title}", archive, total, _unpacked_sizes())
+            shown_stream(f"Saving {volume.title}", archive, total, unpacked_sizes())
         ) as shown,
     ):
         encrypted = encrypt(shown, arguments.passphrase)
@@ -145,7 +145,7 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _unpacked_sizes() -> Callable[[bytes], int]:
+def unpacked_sizes() -> Callable[[bytes], int]:
     """Return a function that tells how many bytes each chunk of a gzip stream holds."""
     unpacker = zlib.decompressobj(_GZIP)
 

@@ -5,12 +5,17 @@ import shlex
 from pathlib import Path
 
 from shoal.cli.client.api import Client
+from shoal.cli.migrate.export_notes import AppFacts
 from shoal.cli.migrate.inventory import Inventory, read_inventory
 from shoal.cli.migrate.stack_files import Export, export
+from shoal.cli.migrate.survey import read_volumes
 from shoal.cli.subcommands import set_action
 from shoal.common.engine_http.response_masking import MASKED
 from shoal.common.error_text import printable
-from shoal.model.errors import FailedPrecondition, PermissionDenied
+from shoal.model.api.apps.deploys import AppStatus
+from shoal.model.api.routes.history_routes import APP_DEPENDENCIES
+from shoal.model.api.routes.shoal_routes import APP_LIST
+from shoal.model.errors import FailedPrecondition, NotFound, PermissionDenied
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -36,7 +41,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _export(client: Client, arguments: argparse.Namespace) -> int:
     inventory = await read_inventory(client)
-    result, directory = export(inventory, arguments.stack), arguments.directory
+    facts = await _read_facts(client, arguments.stack)
+    result, directory = export(inventory, arguments.stack, facts), arguments.directory
     await _refuse_masked(client, inventory, result)
     if not result.stacks:
         print("The cluster has no services to export.")
@@ -49,6 +55,7 @@ async def _export(client: Client, arguments: argparse.Namespace) -> int:
         ) from error
     for note in result.notes:
         print(f"note: {printable(note)}")
+    print("note: backups, alerts, users and deploys from git are not part of a stack file")
     if result.secrets:
         print("Secrets cannot be read through the API. Write these files:")
         print(*(f"  {directory / path}" for path in sorted(result.secrets)), sep="\n")
@@ -64,6 +71,25 @@ async def _export(client: Client, arguments: argparse.Namespace) -> int:
             ),
         )
     return 0
+
+
+async def _read_facts(client: Client, stacks: list[str]) -> AppFacts:
+    apps = await client.get(APP_LIST.path(), list[AppStatus])
+    apps = [app for app in apps if app.name in stacks or not stacks]
+    services = (service for app in apps for service in app.services)
+    return AppFacts(
+        depends_on={app.name: await _dependencies(client, app.name) for app in apps},
+        stopped={one.id for one in services if one.state in ("stopped", "stopping")},
+        volumes=await read_volumes(client),
+    )
+
+
+async def _dependencies(client: Client, app: str) -> dict[str, dict[str, str]] | None:
+    try:
+        return await client.get(APP_DEPENDENCIES.path(app=app), dict[str, dict[str, str]])
+    except (NotFound, PermissionDenied):
+        # COMPAT(peer 0.6): A manager before 0.7 lacks the route.
+        return None
 
 
 async def _refuse_masked(client: Client, inventory: Inventory, result: Export) -> None:

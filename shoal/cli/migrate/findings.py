@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Set
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.groups import Group, Member, Needs, is_stopped
-from shoal.cli.migrate.inventory import Inventory, Node, container_of
-from shoal.cli.migrate.progress import VolumeCopy
+from shoal.cli.migrate.inventory import Inventory, Node, container_of, has_ended, placement_of
+from shoal.cli.migrate.progress import NOWHERE, VolumeCopy
 from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import (
     DOCKER_SOCKETS,
@@ -15,10 +15,11 @@ from shoal.cli.migrate.translation import (
     new_network,
     unmet_constraint,
 )
-from shoal.model.defaults import ingress_ports, is_host_port, is_job, protocol_of
+from shoal.model.defaults import ingress_ports, is_host_port, is_job, protocol_of, restart_rule
 from shoal.model.errors import ClusterError
 from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.problems.hidden_clients import hidden_client_warnings
+from shoal.model.states import RestartCondition
 from shoal.model.validate.network import check_network
 from shoal.model.validate.service import check_service
 from shoal.model.volumes.local_volumes import volume_warnings
@@ -155,6 +156,8 @@ def notes(survey: Survey, group: Group) -> Iterator[str]:
 def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
     yield from volume_warnings(member.spec)
     yield from hidden_client_warnings(member.spec)
+    yield from _second_runs(survey, member)
+    yield from _changed_constraints(member)
     kept = ingress_ports(member.progress.ports) if is_job(member.spec) else ()
     for ports in with_ranges(f"port {p.published_port}/{protocol_of(p)}" for p in kept):
         yield f"the Swarm keeps {ports} open until you remove the job there"
@@ -173,6 +176,44 @@ def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
         if driver and (driver.options or driver.name not in ("", "local")):
             source = driver.options.get("device", driver.name)
             yield f"volume {mount.source} is not copied: Shoal mounts {source} too"
+    yield from _external_volumes(member)
+
+
+def _external_volumes(member: Member) -> Iterator[str]:
+    """Tell of the volumes whose driver the import has looked up, because no spec has it."""
+    for old, new in zip(
+        named_volumes(member.old.spec), named_volumes(member.spec), strict=True
+    ):
+        options = old.volume_options
+        if options != new.volume_options and not (options and options.driver_config):
+            yield (
+                f"its stack file lacks the driver and options of volume {new.source}: before"
+                " you deploy that file, add them there, or create the volume on each Shoal node"
+            )
+
+
+def _changed_constraints(member: Member) -> Iterator[str]:
+    old_rules = (rule for rule in placement_of(member.old.spec).constraints if rule != NOWHERE)
+    for old, new in zip(old_rules, placement_of(member.spec).constraints, strict=True):
+        if old != new:
+            yield f"its constraint {old} becomes {new}: change that in its stack file too"
+
+
+def _second_runs(survey: Survey, member: Member) -> Iterator[str]:
+    """Tell of a service that may be meant to run once, and that starts in Shoal."""
+    if member.phase or is_job(member.spec) or is_stopped(member.old):
+        return
+    condition = restart_rule(member.spec).condition
+    if has_ended(survey.swarm, member.old):
+        yield (
+            "has ended, but starts again in Shoal, because it publishes ports. If it must not"
+            " run again, remove it from the Swarm"
+        )
+    elif condition is not RestartCondition.ANY:
+        yield (
+            f"has the restart condition {condition.value}, and starts again in Shoal. If it is"
+            " meant to run once, wait until it has finished"
+        )
 
 
 def _unnamed_volumes(survey: Survey, member: Member) -> Iterator[str]:

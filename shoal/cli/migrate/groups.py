@@ -88,6 +88,8 @@ class Group(Struct, frozen=True):
 
 
 def is_stopped(service: Service) -> bool:
+    if (progress := progress_of(service)) and progress.has_ended:
+        return True
     if service.spec.mode.replicated is not None:
         return not replicas_of(service.spec)
     return is_job(service.spec) or NOWHERE in placement_of(service.spec).constraints

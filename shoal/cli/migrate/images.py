@@ -2,12 +2,13 @@
 
 import os
 import re
-from contextlib import suppress
+from contextlib import aclosing, suppress
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from shoal.cli.apps.progress.copy_display import shown_stream
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.migrate.inventory import Service, read
@@ -92,11 +93,14 @@ async def bring_image(clusters: Clusters, source: ImageSource) -> str:
         return name.familiar
     if source.node:
         if not await _has(shoal, source.id):
-            print(f"Copying image {name.familiar}", flush=True)
-            async with clusters.engines[source.node].stream(
-                "GET", f"/images/{source.id}/get"
-            ) as tar:
-                said = await shoal.send("POST", "/images/load", body=tar, query={"quiet": "1"})
+            print(title := f"Copying image {name.familiar}", flush=True)
+            async with (
+                clusters.engines[source.node].stream("GET", f"/images/{source.id}/get") as tar,
+                aclosing(shown_stream(title, tar, None)) as shown,
+            ):
+                said = await shoal.send(
+                    "POST", "/images/load", body=shown, query={"quiet": "1"}
+                )
             check_progress(said)
             source = replace(source, id=_loaded_id(said) or source.id)
         query = {"repo": name.familiar_name, "tag": name.tag or ""}

@@ -6,15 +6,17 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.migrate import plan_text
+from shoal.cli.migrate import plan_text, room
 from shoal.cli.migrate.connections import connect_clusters
 from shoal.cli.migrate.findings import replaceable_secrets, spare_objects
 from shoal.cli.migrate.groups import Group, Needs, groups_of
 from shoal.cli.migrate.move import Mover, WentBack
 from shoal.cli.migrate.plan_text import section
-from shoal.cli.migrate.rollback import go_back, plan_return
+from shoal.cli.migrate.rollback import Return, finished_in_shoal, go_back, plan_return
 from shoal.cli.migrate.secrets_file import ask_secrets
 from shoal.cli.migrate.services import wait_until_running
 from shoal.cli.migrate.survey import Clusters, Survey
@@ -23,6 +25,7 @@ from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.units import parse_duration
+from shoal.model.volumes.room import Fit
 
 _DOCKER = "unix:///var/run/docker.sock"
 _SWITCHES = {
@@ -122,12 +125,14 @@ async def _move_in(
     secrets = ask_secrets(arguments.secrets, unknown, replaceable_secrets(survey, needs))
     unfilled = unknown - secrets.keys()
     spare, left = (Needs(), []) if arguments.names else spare_objects(survey, needs, unfilled)
+    copies = [copy for group in groups for copy in group.uncopied]
     mover = Mover(
         clusters=clusters,
         secrets=secrets,
         seconds=arguments.timeout,
         force=arguments.force,
         stay=arguments.stay,
+        sizes=await room.sizes_in_swarm(clusters, copies),
     )
     plans = [await mover.plan(survey, group) for group in groups]
     text = section("Hosts", plan_text.host_rows(survey))
@@ -138,13 +143,18 @@ async def _move_in(
         text += section(
             f"Group {number} {state}", plan_text.move_rows(survey, plan, secrets.keys())
         )
+    disks = await room.comparisons(clusters, survey, copies, mover.sizes)
+    obstacles = [obstacle for plan in plans for obstacle in plan.obstacles]
+    full = [f"{disk.text}. {room.WAY}" for disk in disks if disk.fit is Fit.IMPOSSIBLE]
+    rows = [("disk", disk.text) for disk in disks if disk.fit is not Fit.IMPOSSIBLE]
+    text += section("Disk space", [*rows, *(("PROBLEM", problem) for problem in full)])
     text += section("Also copied", plan_text.object_rows(survey, spare))
     text += section("Left in the Swarm", (("unused", reason) for reason in left))
     print(text, end="", flush=True)
     plans = [plan for plan in plans if plan.group.pending or plan.obstacles]
     if not plans and spare == Needs():
         print("Nothing is left to move.")
-    elif await _agreed(arguments, [obstacle for plan in plans for obstacle in plan.obstacles]):
+    elif await _agreed(arguments, [*obstacles, *full]):
         await mover.create_objects(needs)
         await mover.create_objects(spare)
         with _advising("Repeat the command to continue, or add --back to return to the Swarm."):
@@ -157,7 +167,7 @@ async def _move_back(
     clusters: Clusters, survey: Survey, groups: Sequence[Group], arguments: argparse.Namespace
 ) -> None:
     plans = [
-        await plan_return(clusters, survey, group, discard=arguments.discard)
+        await _plan_back(clusters, survey, group, discard=arguments.discard)
         for group in groups
         if group.begun
     ]
@@ -171,8 +181,22 @@ async def _move_back(
             for plan in plans:
                 await go_back(clusters, plan, arguments.timeout)
         members = [member for plan in plans for member in plan.group.begun]
-        await wait_until_running(clusters.swarm, members, arguments.timeout)
+        finished = {name for plan in plans for name in plan.finished}
+        started = [member for member in members if member.name not in finished]
+        await wait_until_running(clusters.swarm, started, arguments.timeout)
         print(f"Back in the Swarm: {', '.join(one.name for one in members)}")
+
+
+async def _plan_back(
+    clusters: Clusters, survey: Survey, group: Group, *, discard: bool
+) -> Return:
+    """Unlike after a failed import, an exit with 0 in Shoal counts as finished work."""
+    plan = await plan_return(clusters, survey, group, discard=discard)
+    return replace(
+        plan,
+        finished=finished_in_shoal(survey, group, discard=discard),
+        sizes={} if plan.obstacles else await room.sizes_in_shoal(plan.sources),
+    )
 
 
 async def _agreed(arguments: argparse.Namespace, obstacles: Sequence[str]) -> bool:

@@ -9,6 +9,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client, Query
+from shoal.model.defaults import is_job, restart_rule
 from shoal.model.errors import Internal
 from shoal.model.formats.json_names import SwarmJSON, fold_keys
 from shoal.model.objects import EPOCH
@@ -17,6 +18,7 @@ from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import EndpointSpec, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, Placement, Platform
+from shoal.model.states import RestartCondition
 
 T = TypeVar("T")
 _UNWANTED = ("shutdown", "remove")
@@ -139,6 +141,23 @@ def container_of(spec: ServiceSpec) -> ContainerSpec:
 
 def placement_of(spec: ServiceSpec) -> Placement:
     return spec.task_template.placement or Placement()
+
+
+def last_states(cluster: Inventory, service: Service) -> list[str]:
+    """Return the state of the newest task of each slot."""
+    tasks = cluster.tasks.get(service.id, ())
+    kept = (task for task in tasks if task.desired_state != "remove")
+    return list({task.slot or task.node_id: task.status.state for task in kept}.values())
+
+
+def has_ended(cluster: Inventory, service: Service) -> bool:
+    """Whether a service that is no job has only tasks that its restart policy leaves ended."""
+    states, condition = last_states(cluster, service), restart_rule(service.spec).condition
+    if is_job(service.spec) or condition is RestartCondition.ANY or not states:
+        return False
+    if any(task.is_unfinished for task in cluster.tasks[service.id]):
+        return False
+    return condition is RestartCondition.NONE or set(states) == {"complete"}
 
 
 async def read(client: Client, path: str, kind: type[T], query: Query | None = None) -> T:

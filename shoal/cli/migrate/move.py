@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from shoal.cli.backup.host_volume import HostVolume, places_of
 from shoal.cli.client.api import Client
-from shoal.cli.migrate import findings, services, volumes
+from shoal.cli.migrate import findings, room, services, volumes
 from shoal.cli.migrate.groups import Group, Member, Needs, group_with
 from shoal.cli.migrate.images import ImageSource, auth_headers, bring_image, find_image
 from shoal.cli.migrate.inventory import Network, container_of
@@ -36,19 +36,24 @@ class Move(Struct, frozen=True):
 
 
 class Mover(Struct, frozen=True, kw_only=True):
-    """Migrates service groups; `seconds` is the timeout, `stay` disables rollback."""
+    """Migrates service groups; `seconds` is the timeout, `stay` disables rollback.
+
+    The timeout is for tasks to stop and start. No duration ends a copy.
+    """
 
     clusters: Clusters
     secrets: Mapping[str, bytes]
     seconds: float
     force: bool
     stay: bool
+    sizes: room.Sizes
 
     async def plan(self, survey: Survey, group: Group) -> Move:
         plan = Move(group, {}, await self._obstacles(survey, group))
         for member in group.pending:
             try:
-                plan.images[member.name] = await find_image(self.clusters, survey, member.old)
+                service = replace(member.old, spec=member.spec)
+                plan.images[member.name] = await find_image(self.clusters, survey, service)
             except ClusterError as error:
                 plan.obstacles.append(str(error))
         return plan
@@ -88,6 +93,8 @@ class Mover(Struct, frozen=True, kw_only=True):
             raise Conflict(f"{', '.join(plan.group.names)} changed since the plan: start again")
         if obstacles := await self._obstacles(survey, group):
             raise FailedPrecondition("\n".join(obstacles))
+        for found in await room.comparisons(self.clusters, survey, group.uncopied, self.sizes):
+            found.check(room.WAY)  # images and earlier groups have taken room since the plan
         swarm, pending = self.clusters.swarm, group.pending
         try:
             await self._stop_and_copy(survey, group)
@@ -128,7 +135,7 @@ class Mover(Struct, frozen=True, kw_only=True):
                 raise FailedPrecondition(f"{title} was removed since its service stopped")
             await services.wait(partial(_writer, docker, copy.name), self.seconds)
             print(f"Copying {title} to {target.hostname}", flush=True)
-            await volumes.copy_to_shoal(docker, volume, target)
+            await volumes.copy_to_shoal(docker, volume, target, self.sizes.get(copy))
             await services.wait(partial(_unreported, target), self.seconds)
         await services.set_phase(swarm, members, Phase.COPIED)
 

@@ -1,18 +1,21 @@
 """Formats the plans of `shoal import` for display. Pure."""
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from shlex import join
 
 from msgspec.structs import replace
 
 from shoal.cli.migrate.findings import notes, title_of
 from shoal.cli.migrate.groups import Member, Needs
 from shoal.cli.migrate.move import Move
+from shoal.cli.migrate.progress import NOWHERE
 from shoal.cli.migrate.rollback import Return, data_constraints, extra_copies
 from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import new_labels
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, job_schedule, mode_of, protocol_of
 from shoal.model.formats.port_ranges import with_ranges
+from shoal.model.formats.units import format_size
 from shoal.model.shoal_labels import AT_UPDATES
 
 Row = tuple[str, str]
@@ -54,7 +57,10 @@ def move_rows(survey: Survey, plan: Move, filled: Container[str]) -> Iterator[Ro
 def _job(member: Member) -> str:
     schedule = job_schedule(member.spec)
     when = "its next update" if schedule == AT_UPDATES else schedule
-    return f"{member.name} ({member.phase or f'does not run now, but at {when}'})"
+    fate = f"does not run now, but at {when}"
+    if member.progress.has_ended:
+        fate = f"has ended in the Swarm, so it becomes a job that {fate}"
+    return f"{member.name} ({member.phase or fate})"
 
 
 def _service(member: Member) -> str:
@@ -85,10 +91,21 @@ def object_rows(survey: Survey, needs: Needs, filled: Container[str] = ()) -> It
             yield kind, f"{name}, {fate}" if name in there else name
 
 
+def _finished(member: Member) -> str:
+    change = ("--replicas", str(member.progress.replicas))
+    if mode_of(member.spec) is Mode.GLOBAL:
+        change = ("--constraint-rm", NOWHERE)
+    command = join(("docker", "service", "update", *change, member.name))
+    return f"{member.name} has finished, so it stays stopped; `{command}` runs it again"
+
+
 def return_rows(plan: Return) -> Iterator[Row]:
     for member in plan.group.begun:
         if is_job(member.spec):
             yield "job", f"{member.name}, as it is in the Swarm; it does not run"
+            continue
+        if member.name in plan.finished:
+            yield "service", _finished(member)
             continue
         rules = "".join(
             f", constraint {constraint}" for constraint in data_constraints(plan.survey, member)
@@ -98,7 +115,11 @@ def return_rows(plan: Return) -> Iterator[Row]:
         files = (
             "replaced by Shoal's" if copy in plan.sources else "WITHOUT changes made in Shoal"
         )
+        if copy in plan.sizes:
+            files += f", about {format_size(plan.sizes[copy])}"
         yield "volume", f"{title_of(plan.survey, copy).removeprefix('volume ')}, {files}"
+    if plan.sources:
+        yield "note", "Docker does not report its free disk space: check that the volumes fit"
     for copy, host in extra_copies(plan.group):
         title = title_of(plan.survey, replace(copy, node=host)).removeprefix("volume ")
         yield "volume", f"{title}, replaced by a copy, since its slot may start there"

@@ -3,7 +3,8 @@
 There is no state file to lose, and the command can be repeated from any machine. Pure. Specs
 are edited as plain JSON, since a newer Docker has fields that Shoal's types would drop.
 
-Any update would rerun a job, so a job's label is stored on a Swarm config instead.
+Any update would rerun a job, so a job's label is stored on a Swarm config instead. So is that
+of a service that has ended.
 """
 
 from collections.abc import Sequence
@@ -48,7 +49,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     """A service's phase, its settings before it was stopped, and its running task count.
 
     `is_overwritten`: a move back has started overwriting the Swarm's files and has not
-    finished.
+    finished. `has_ended`: the service has run to its end in the Swarm, so it moves as a job.
     """
 
     phase: Phase = Phase.STOPPED
@@ -57,6 +58,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     ports: tuple[PortConfig, ...] = ()
     volumes: tuple[VolumeCopy, ...] = ()
     is_overwritten: bool = False
+    has_ended: bool = False
 
     def at(self, phase: Phase) -> "Progress":
         stays = self.is_overwritten and phase is not Phase.STOPPED

@@ -8,23 +8,29 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.backup.host_volume import HostVolume, places_of
-from shoal.cli.migrate import services, volumes
+from shoal.cli.migrate import room, services, volumes
 from shoal.cli.migrate.findings import access_obstacles, title_of, unfinished_jobs
 from shoal.cli.migrate.groups import Group, Member, is_stopped
+from shoal.cli.migrate.inventory import has_ended, last_states
 from shoal.cli.migrate.progress import Phase, VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey
 from shoal.cli.migrate.translation import named_volumes, unmet_constraint
-from shoal.model.defaults import Mode, mode_of
+from shoal.model.defaults import Mode, is_job, mode_of
 from shoal.model.errors import ClusterError, NotFound
 
 
 class Return(Struct, frozen=True):
-    """The plan for moving a group back to the Swarm."""
+    """The plan for moving a group back to the Swarm.
+
+    `finished` names the services that have completed in Shoal, and so stay stopped.
+    """
 
     survey: Survey
     group: Group
     sources: dict[VolumeCopy, HostVolume]
     obstacles: list[str]
+    finished: frozenset[str] = frozenset()
+    sizes: room.Sizes = {}
 
 
 async def plan_return(
@@ -47,6 +53,18 @@ async def plan_return(
     else:
         await _find_sources(clusters, plan)
     return plan
+
+
+def finished_in_shoal(survey: Survey, group: Group, *, discard: bool) -> frozenset[str]:
+    """Return the services whose work is done in the data that the Swarm is going to have."""
+    return frozenset(
+        member.name
+        for member in group.begun
+        if (there := survey.shoal.services.get(member.name)) and not is_job(member.spec)
+        if has_ended(survey.shoal, there)
+        and set(last_states(survey.shoal, there)) == {"complete"}
+        and not (discard and member.progress.running)
+    )
 
 
 def _write_obstacles(survey: Survey, group: Group, copy: VolumeCopy) -> Iterator[str]:
@@ -139,7 +157,9 @@ async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
         await services.set_phase(clusters.swarm, copied, Phase.RETURNING)
     for copy, source in plan.sources.items():
         print(f"Copying {source.title} back", flush=True)
-        await volumes.copy_to_docker(source, clusters.engines[copy.node], copy.name)
+        await volumes.copy_to_docker(
+            source, clusters.engines[copy.node], copy.name, plan.sizes.get(copy)
+        )
     for copy, host in extra_copies(plan.group):
         print(f"Copying volume {copy.name} to {plan.survey.swarm.nodes[host].name}", flush=True)
         await volumes.copy_within_swarm(
@@ -150,7 +170,11 @@ async def go_back(clusters: Clusters, plan: Return, seconds: float) -> None:
         clusters.swarm, [m for m in copied if is_stopped(m.old)], Phase.STOPPED
     )
     for member in members:
-        await services.start(clusters.swarm, member, data_constraints(plan.survey, member))
+        constraints = data_constraints(plan.survey, member)
+        if member.name in plan.finished:
+            await services.leave_stopped(clusters.swarm, member, constraints)
+        else:
+            await services.start(clusters.swarm, member, constraints)
 
 
 async def _remove_from_shoal(

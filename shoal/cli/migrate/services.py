@@ -4,11 +4,21 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.migrate.groups import Member
 from shoal.cli.migrate.inventory import Node, Service, Task, read, read_tasks
-from shoal.cli.migrate.progress import Phase, RawSpec, config_of, labels_of, started, stopped
+from shoal.cli.migrate.progress import (
+    NOWHERE,
+    Phase,
+    RawSpec,
+    config_of,
+    labels_of,
+    started,
+    stopped,
+)
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, longest_stop_time, mode_of
@@ -66,6 +76,16 @@ async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> No
     await _update(swarm, f"/services/{member.old.id}", change)
     where = f", kept at its volumes by {' '.join(constraints)}" if constraints else ""
     print(f"Starting {member.name} in the Swarm{where}", flush=True)
+
+
+async def leave_stopped(swarm: Client, member: Member, constraints: Sequence[str]) -> None:
+    """Remove a service's migration label, without giving it a task."""
+    if mode_of(member.spec) is Mode.GLOBAL:
+        constraints = [*constraints, NOWHERE]
+    progress = replace(member.progress, replicas=0)
+    change = partial(started, progress=progress, constraints=constraints)
+    await _update(swarm, f"/services/{member.old.id}", change)
+    print(f"Leaving {member.name} stopped in the Swarm, because it has finished", flush=True)
 
 
 async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:

@@ -12,35 +12,35 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.client import DEFAULT_SOCKET
-from shoal.cli.migrate.inventory import Inventory, container_of, placement_of
+from shoal.cli.migrate.export_notes import MOUNT_TYPES, AppFacts, service_notes
+from shoal.cli.migrate.inventory import Inventory, Network, Service, container_of, placement_of
 from shoal.cli.migrate.translation import DOCKER_SOCKETS, new_network
 from shoal.model import shoal_labels
-from shoal.model.apps.files.project_binds import PATH_LABEL, SEED_LABELS, bind_path, is_uploaded
+from shoal.model.apps.files.project_binds import PATH_LABEL, SEED_LABELS, bind_path
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import KEY_LABEL
 from shoal.model.apps.versions import app_of, has_shortened_name, short_name
 from shoal.model.compose.compose_settings import own_labels
 from shoal.model.compose.compose_text import compose_document, document_text, given
 from shoal.model.container import Mount
-from shoal.model.defaults import is_job
+from shoal.model.defaults import image_of, is_periodic
 from shoal.model.errors import NotFound
 from shoal.model.formats.addresses import network_of
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.services import constraints
-from shoal.model.services.endpoint_options import OPTIONS, has_endpoint_options
+from shoal.model.services.endpoint_options import OPTIONS
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.secrets_and_configs import templating_of
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import RestartPolicy
 from shoal.model.subnet_conflicts import APP_POOLS, APP_SUBNET_SIZE, contains_subnet
-from shoal.model.volumes.local_volumes import local_volumes
 
 _UNKNOWN_KEYS = (
     *("group_add", "dns_opt", "oom_score_adj", "security_opt", "healthcheck.start_interval"),
     *("ports.*.name", "networks.*.driver_opts", "volumes.*.volume.subpath"),
     *("volumes.*.bind.create_host_path", "volumes.*.tmpfs.mode"),
 )
-_MOUNT_TYPES = ("volume", "bind", "tmpfs")
 
 
 class Export(Struct, frozen=True):
@@ -56,13 +56,13 @@ class Export(Struct, frozen=True):
     notes: list[str] = []
 
 
-def export(cluster: Inventory, names: Sequence[str]) -> Export:
+def export(cluster: Inventory, names: Sequence[str], facts: AppFacts | None = None) -> Export:
     """Export the named stacks, or all."""
-    stacks: dict[str, list[ServiceSpec]] = {}
+    stacks: dict[str, list[Service]] = {}
     for service in cluster.services.values():
         is_own = service.name in (PROXY_SERVICE, FLOATING_SERVICE)
         if not is_own and not is_temporary(service.spec.labels):
-            stacks.setdefault(app_of(service.spec.labels), []).append(service.spec)
+            stacks.setdefault(app_of(service.spec.labels), []).append(service)
     if "" in stacks:
         name = "services"
         while name in stacks:
@@ -72,10 +72,10 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
         raise NotFound(
             f"there is no stack {min(unknown)}; there are: {', '.join(stacks) or 'none'}"
         )
-    writer = _Writer(cluster)
-    for name, specs in stacks.items():
+    writer = _Writer(cluster, facts or AppFacts())
+    for name, services in stacks.items():
         if name in names or not names:
-            writer.add_stack(name, specs)
+            writer.add_stack(name, services)
     if PROXY_SERVICE in cluster.services:
         writer.result.notes.append("Shoal's ingress is left out: the Swarm needs its own proxy")
     if FLOATING_SERVICE in cluster.services:
@@ -86,12 +86,15 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
 class _Writer:
     """Writes stack files; a network's first stack creates it, later ones mark it external."""
 
-    def __init__(self, cluster: Inventory) -> None:
+    def __init__(self, cluster: Inventory, facts: AppFacts) -> None:
         self.result = Export()
+        self._facts = facts
         self._cluster = cluster
         self._uncreated = dict(cluster.networks)
 
-    def add_stack(self, stack: str, specs: Sequence[ServiceSpec]) -> None:
+    def add_stack(self, stack: str, services: Sequence[Service]) -> None:
+        by_name = {service.name: service for service in services}
+        specs = [service.spec for service in services]
         # Swarm would give a sidecar, such as a VPN client, its own network namespace.
         sidecars = [spec for spec in specs if is_sidecar(spec)]
         self.result.notes.extend(
@@ -109,9 +112,14 @@ class _Writer:
         for spec in specs:
             service = document["services"][short_name(self._portable(spec))]
             _declare_implied_networks(service, spec, document["networks"])
-            notes += [
-                f"{spec.name}: {note}" for note in (*_to_old_format(service), *_notes(spec))
-            ]
+            found = service_notes(self._cluster, self._facts, by_name[spec.name])
+            notes += [f"{spec.name}: {note}" for note in (*_to_old_format(service), *found)]
+        if self._facts.depends_on.get(stack, {}) is None:
+            notes.append(f"{stack}: any depends_on is left out: a Swarm starts all at once")
+        if any("@" in image_of(spec) for spec in specs):
+            notes.append(
+                f"{stack}: images are named by tag, which may point to a newer one now"
+            )
         for section in ("networks", "volumes", "configs", "secrets"):
             for key, declared in document[section].items():
                 entry = dict(declared or {})
@@ -120,7 +128,7 @@ class _Writer:
                 document[section][key] = {
                     "name": name,
                     **entry,
-                    **self._definition(section, name),
+                    **self._definition(section, name, entry),
                 }
         text = document_text({"version": "3.9", **document})
         # a stack name can be any label value
@@ -140,7 +148,7 @@ class _Writer:
             if mount.source == DEFAULT_SOCKET
             else mount
             for mount in map(_without_seed, container.mounts)
-            if (mount.type or "bind") in _MOUNT_TYPES
+            if (mount.type or "bind") in MOUNT_TYPES
         )
         template = replace(
             spec.task_template,
@@ -159,6 +167,9 @@ class _Writer:
                 for attachment in spec.task_template.networks
             ),
         )
+        if is_periodic(spec) and app_of(spec.labels) and template.restart_policy is None:
+            # An app's cron job is not retried by default, but a Swarm's job is.
+            template = replace(template, restart_policy=RestartPolicy(condition="none"))
         labels = dict(spec.labels)
         if has_shortened_name(spec):  # the key stays as an alias
             del labels[KEY_LABEL]
@@ -170,9 +181,13 @@ class _Writer:
             return f"node.hostname{'==' if rule.equal else '!='}{node.name}"
         return text
 
-    def _definition(self, section: str, name: str) -> dict[str, Any]:
+    def _definition(self, section: str, name: str, entry: dict[str, Any]) -> dict[str, Any]:
         if section == "volumes":
-            return {}
+            # A volume that was created beforehand has its driver and options only on its node.
+            volume = self._facts.volumes.get(name)
+            if volume is None or volume.is_directory or {"driver", "driver_opts"} & {*entry}:
+                return {}
+            return given({"driver": volume.driver, "driver_opts": dict(volume.options)})
         if section == "networks":
             return self._network(name)
         path = f"{section}/{name}"
@@ -204,6 +219,7 @@ class _Writer:
         if network.enable_ipv6:
             self.result.notes.append(f"network {name}: IPv6 is left out")
         subnets = [pool.subnet for pool in network.ipam.config if pool.subnet]
+        self.result.notes.extend(f"network {name}: {note}" for note in _address_notes(network))
         return given(
             {
                 "driver": network.driver,
@@ -228,6 +244,18 @@ def _without_seed(mount: Mount) -> Mount:
         if name not in (PATH_LABEL, *SEED_LABELS)
     }
     return replace(mount, volume_options=replace(mount.volume_options, labels=labels))
+
+
+def _address_notes(network: Network) -> Iterator[str]:
+    for pool in network.ipam.config:
+        if not pool.subnet or ":" in pool.subnet:
+            continue
+        if not _looks_chosen(pool.subnet):
+            yield f"the Swarm chooses a subnet in place of {pool.subnet}"
+        elif pool.gateway not in ("", str(network_of(pool.subnet).network_address + 1)):
+            yield f"its gateway {pool.gateway} is left out: a stack file has no key for it"
+        if pool.ip_range or pool.auxiliary_addresses:
+            yield "ip_range and aux_addresses are left out: a stack file has no keys for them"
 
 
 def _looks_chosen(subnet: str) -> bool:
@@ -286,29 +314,3 @@ def _remove(value: object, path: Sequence[str]) -> int:
         return _remove(value[path[0]], path[1:])
     del value[path[0]]
     return 1
-
-
-def _notes(spec: ServiceSpec) -> Iterator[str]:
-    container = container_of(spec)
-    for label in sorted({*spec.labels, *container.labels} - {shoal_labels.ALIASES}):
-        if label.startswith(shoal_labels.PREFIX):
-            yield f"the label {label} has no effect in the Swarm"
-    if has_endpoint_options(spec):
-        yield "fixed addresses and interface settings are left out: a Swarm has none"
-    for mount in container.mounts:
-        if is_uploaded(mount.source):
-            yield (
-                f"the project's files at {mount.target} are left out: copy them to the Swarm's"
-                " nodes and bind them, or add them to the image"
-            )
-        elif (mount.type or "bind") not in _MOUNT_TYPES:
-            yield f"the {mount.type} mount at {mount.target} is left out"
-        elif bind_path(mount) and mount.volume_options and mount.volume_options.subpath:
-            yield (
-                f"{mount.target} must show only {mount.volume_options.subpath} of volume"
-                f" {mount.source}, but the file mounts all of it: change that before you deploy"
-            )
-    for volume in local_volumes(spec):
-        yield f"the files of volume {volume} are not in the export"
-    if is_job(spec):
-        yield "a job runs when it is deployed, and the docker CLI 20.10 deploys none"

@@ -112,11 +112,15 @@ class Clusters(Struct, frozen=True, kw_only=True):
             return ()
 
 
+async def read_volumes(client: Client) -> dict[str, Volume]:
+    return {
+        volume.name: volume for volume in (await read(client, "/volumes", _Volumes)).volumes
+    }
+
+
 async def read_engine(client: Client) -> Engine:
     return Engine(
-        volumes={
-            volume.name: volume for volume in (await read(client, "/volumes", _Volumes)).volumes
-        },
+        volumes=await read_volumes(client),
         containers=await read(client, "/containers/json", list[Container], {"all": "1"}),
     )
 

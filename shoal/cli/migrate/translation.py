@@ -6,10 +6,18 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from shoal.cli.client import DEFAULT_SOCKET
-from shoal.cli.migrate.inventory import Network, Node, Service, container_of, placement_of
+from shoal.cli.migrate.inventory import (
+    Network,
+    Node,
+    Service,
+    container_of,
+    has_ended,
+    placement_of,
+)
 from shoal.cli.migrate.progress import LABEL, NOWHERE, Progress, VolumeCopy, progress_of
 from shoal.cli.migrate.survey import Engine, Survey, Volume
 from shoal.model import objects
+from shoal.model.apps.one_shot import job_mode
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.defaults import Mode, endpoint_of, is_host_port, is_job, mode_of, replicas_of
 from shoal.model.ids import NodeID
@@ -33,7 +41,7 @@ def first_progress(survey: Survey, service: Service) -> Progress:
         if port not in endpoint_of(service.spec).ports
     }
     copies = set(_copies(survey, service))
-    if is_job(service.spec):
+    if _moves_as_job(survey, service):
         # A job that ran on another node than the service left a same-named volume without the
         # data.
         taken = _volumes_of_services(survey)
@@ -48,14 +56,30 @@ def first_progress(survey: Survey, service: Service) -> Progress:
             for port in endpoint_of(service.spec).ports
         ),
         volumes=tuple(sorted(copies)),
+        has_ended=_stays_ended(survey, service),
     )
+
+
+def _stays_ended(survey: Survey, service: Service) -> bool:
+    """A service with published ports has to be stopped, so that the Swarm frees them."""
+    if stored := progress_of(service):
+        return stored.has_ended
+    if NOWHERE in placement_of(service.spec).constraints:  # `--back` has left it finished
+        return True
+    is_scaled_down = mode_of(service.spec) is Mode.REPLICATED and not replicas_of(service.spec)
+    has_ports = bool(endpoint_of(service.spec).ports)
+    return has_ended(survey.swarm, service) and not (is_scaled_down or has_ports)
+
+
+def _moves_as_job(survey: Survey, service: Service) -> bool:
+    return is_job(service.spec) or _stays_ended(survey, service)
 
 
 def _volumes_of_services(survey: Survey) -> set[str]:
     return {
         copy.name
         for service in survey.swarm.services.values()
-        if not is_job(service.spec)
+        if not _moves_as_job(survey, service)
         for copy in (progress_of(service) or first_progress(survey, service)).volumes
     }
 
@@ -150,6 +174,8 @@ def new_spec(survey: Survey, service: Service, progress: Progress) -> ServiceSpe
     placement = replace(placement, constraints=tuple(rules))
     scaled = ServiceMode(replicated=Replicated(replicas=progress.replicas))
     labels = {key: value for key, value in spec.labels.items() if key != LABEL}
+    if progress.has_ended:
+        spec = replace(spec, mode=job_mode(spec.mode), update_config=None, rollback_config=None)
     if is_job(spec):
         labels.setdefault(JOB_SCHEDULE, AT_UPDATES)
     return replace(

@@ -10,16 +10,19 @@ import shlex
 import tarfile
 import zlib
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 
 from multidict import MultiDict
 
+from shoal.cli.apps.progress.copy_display import shown_stream
 from shoal.cli.backup.host_volume import HostVolume, places_of
+from shoal.cli.backup.volume import unpacked_sizes
 from shoal.cli.client.api import Client
 from shoal.cli.migrate.groups import Group
 from shoal.cli.migrate.images import check_progress
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
+from shoal.common.aio.copy_watch import counted, watched_copy
 from shoal.model.api.routes.shoal_routes import VOLUME_BACKUP, VOLUME_RESTORE
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.services.dockerenv import ANYONE, with_users
@@ -65,34 +68,46 @@ async def target_obstacles(
                 )
 
 
-async def copy_to_shoal(docker: Client, volume: Volume, target: HostVolume) -> None:
-    """Copy a volume to Shoal atomically."""
+async def copy_to_shoal(
+    docker: Client, volume: Volume, target: HostVolume, size: int | None
+) -> None:
+    """Copy a volume to Shoal atomically. Its node guards the disk, and ends a stalled copy."""
     query = MultiDict(target.query | {"force": "1"})
     labels = with_users(volume.labels, {ANYONE: True})  # Docker's containers have /.dockerenv
     query.extend([("label", f"{key}={value}") for key, value in labels.items()])
-    async with _read(docker, volume.name) as archive:
+    async with _read(docker, volume.name, size) as archive:
         await target.client.send("POST", VOLUME_RESTORE.path(), body=archive, query=query)
 
 
-async def copy_to_docker(source: HostVolume, docker: Client, name: str) -> None:
-    async with source.client.stream("GET", VOLUME_BACKUP.path(), query=source.query) as archive:
-        await _write(docker, name, archive)
+async def copy_to_docker(
+    source: HostVolume, docker: Client, name: str, size: int | None
+) -> None:
+    title = f"Copying volume {name}"
+    async with (
+        source.client.stream("GET", VOLUME_BACKUP.path(), query=source.query) as archive,
+        aclosing(shown_stream(title, archive, size, unpacked_sizes())) as shown,
+    ):
+        await _write(docker, name, shown)
 
 
 async def copy_within_swarm(source: Client, target: Client, name: str) -> None:
-    async with _read(source, name) as archive:
-        await _write(target, name, archive)
+    """No node of Shoal takes part, so this command ends the copy if it stalls."""
+    async with watched_copy(), _read(source, name, None) as archive:
+        await _write(target, name, counted(archive))
 
 
 @asynccontextmanager
-async def _read(docker: Client, name: str) -> AsyncIterator[AsyncIterator[bytes]]:
+async def _read(
+    docker: Client, name: str, size: int | None
+) -> AsyncIterator[AsyncIterator[bytes]]:
     # left unchecked, a mount would create an empty one
     await docker.send("GET", f"/volumes/{name}")
     async with (
         _mounted(docker, name),
         docker.stream("GET", _ARCHIVE, query={"path": f"/{_DIRECTORY}/."}) as tar,
+        aclosing(shown_stream(f"Copying volume {name}", tar, size)) as shown,
     ):
-        yield _gzipped(tar)
+        yield _gzipped(shown)
 
 
 async def _gzipped(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

@@ -87,6 +87,7 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
     Attributes:
         nodes: ids of the hosts that have it; none if it belongs to the cluster.
         detail: such as driver and subnets.
+        driver: of a volume whose node has responded.
         containers: the standalone containers that use it.
         app: the app that has created a volume; empty for external volumes.
         hostname: the name of a volume's node.
@@ -109,6 +110,7 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
     hostname: str = ""
     state: str = ""
     replication: ReplicatedVolumeStatus | None = None
+    driver: str = ""
 
 
 class Inventory(FullJSON, frozen=True, kw_only=True):

@@ -221,6 +221,16 @@ async def constraint_that_no_node_meets(user: User):
     await user.deploy("--yes", web=service(deploy=pinned), may_fail=True)
 
 
+@row(
+    Kind.NO_HOST, "service/", "plugin", person="Only an admin knows where a plugin comes from."
+)
+async def missing_volume_plugin(user: User):
+    user.project["volumes"] = {"files": {"driver": "nas"}}
+    mount = {"type": "volume", "source": "files", "target": "/files"}
+    await user.deploy("--yes", web=service(volumes=[mount]), may_fail=True)
+    return lambda: user.world.hosts["n2"].add_plugin("Volume", "nas")
+
+
 @row(Kind.PORT_TAKEN, "service/", "replace `8080:80` with `8081:80`")
 async def port_of_another_program(user: User):
     await user.deploy(web=service("latecomer:1", ports=["8080:80"]), may_fail=True)

@@ -287,6 +287,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         kept_objects: networks, secrets and configs kept because they are used outside the app.
         kept_settings: stored secrets and variables kept because its data may need them.
         volumes: the volumes that are deleted with their data, as `NAME on NODE`.
+        outside_files: by entry of `volumes` whose files are not on Shoal's disk, their fate.
         kept_volumes: the names of the volumes that stay.
         volume_notes: by kept volume, why it stays although its deletion was requested, or
             whose anonymous volume it is.
@@ -314,6 +315,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     is_review: bool = False
     kept_reviews: tuple[str, ...] = ()
     kept_others: tuple[str, ...] = ()
+    outside_files: Mapping[str, str] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
 
 

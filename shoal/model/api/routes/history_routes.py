@@ -7,3 +7,5 @@ APP_HISTORY = Route("GET", "/shoal/v1/apps/{app}/history", VIEWER, stream=True)
 """List an app's versions, and why they have failed."""
 APP_JOBS = Route("GET", "/shoal/v1/apps/{app}/jobs", VIEWER)
 """List an app's jobs with their runs; with `job`, only that one."""
+APP_DEPENDENCIES = Route("GET", "/shoal/v1/apps/{app}/dependencies", VIEWER)
+"""List the `depends_on` of each service in the newest version."""

@@ -103,6 +103,8 @@ RELEASED = {
     "waiting for port 80: the ingress cannot reach the program, which listens": (
         Why.OTHER_ADDRESS("80", "which listens")
     ),
+    "missing plugin rclone:1": Why.NO_PLUGIN("rclone:1"),
+    "missing plugin nas: it exits": Why.PLUGIN_FAILS("nas", "it exits"),
     "waits for share /nas, which is not mounted": Why.WAITS_FOR_SHARE("/nas", "is not mounted"),
     "waits for volume db on w1 (node is shutting down or rebooting); it starts when the node is"
     " back": Why.WAITS_FOR_VOLUME(
@@ -115,7 +117,7 @@ RELEASED = {
             inner=Why.OTHER("run (a); b"),
             refusals=(
                 ("w1", LIMIT),
-                ("my pc", Why.OTHER("missing plugin nas: it exits; see its log")),
+                ("my pc", Why.PLUGIN_FAILS("nas", "it exits; see its log")),
                 ("w3", DOWN),
                 ("2 more", None),
             ),

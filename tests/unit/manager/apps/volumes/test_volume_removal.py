@@ -4,6 +4,7 @@ import pytest
 
 from manager.apps.commands.removal import AppRemover
 from manager.apps.volumes.volume_removal import VolumeNodes
+from shoal.cli.apps.remove import _summary
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.apps.records import ExternalVolumes
 from shoal.model.errors import Conflict, NotFound
@@ -121,3 +122,23 @@ async def test_name_of_a_service_removes_nothing(cluster):
     remover = AppRemover(cluster.manager.operations, cluster.manager.clock, "shop_db")
     with pytest.raises(NotFound, match="that is a service of app shop"):
         await remover.remove()
+
+
+@simulated
+async def test_files_of_plugins_shares_and_host_paths_are_not_said_to_be_deleted(cluster):
+    nfs = {"driver_opts": {"type": "nfs", "o": "addr=10.9.9.9", "device": ":/srv"}}
+    memory = {"driver_opts": {"type": "tmpfs", "device": "tmpfs"}}
+    await cluster.deploy(app_with(data={}, nas=nfs, memory=memory))
+    local = (volume(f"shop_{name}", driver="local") for name in ("data", "nas", "memory"))
+    nodes = Nodes(cluster, *local, volume("shop_cloud", driver="rclone"))
+    assert [
+        line for line in _summary(await nodes.remover.plan(), "remove", "") if "volume" in line
+    ] == [
+        "- remove volume shop_data on w1 with its data",
+        (
+            "- remove volume shop_nas on w1; its files stay on the share, device or host path"
+            " that it mounts"
+        ),
+        "- remove volume shop_memory on w1 with its data",
+        "- remove volume shop_cloud on w1; its plugin rclone decides whether its files stay",
+    ]

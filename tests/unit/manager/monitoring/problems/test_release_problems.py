@@ -117,6 +117,24 @@ def test_advice_for_no_room_does_not_pause_autoscaling() -> None:
     assert not any("--replicas" in action.command for action in problem.actions)
 
 
+@pytest.mark.parametrize(
+    ("refusals", "labels"),
+    [
+        ("1 of 1: missing plugin nas", ["Install and enable the plugin nas"]),
+        ("1 of 1: missing plugin nas: it exits", ["Repair the plugin nas"]),
+        (
+            "1 of 2: constraint node.role==manager; 1 of 2: missing plugin nas",
+            ["Install and enable the plugin nas", "Edit the placement"],
+        ),
+    ],
+)
+def test_advice_for_a_missing_plugin_names_the_plugin(refusals: str, labels: list[str]) -> None:
+    objects = scaled("max=3", 3)
+    pending = waiting(objects[0], f"no suitable node ({refusals})")
+    found = problems(*objects, replace(pending, slot=3), now=DAY)
+    assert [action.label for action in found[0].actions] == labels
+
+
 def test_metrics_show_canary_limits_and_sleep() -> None:
     web, record = scaled("min=0,max=4", 0, running=0)
     samples = list(service_samples(tables(web, record, HELD), web))

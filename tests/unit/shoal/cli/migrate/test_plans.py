@@ -17,17 +17,23 @@ from shoal.cli.migrate.inventory import (
     placement_of,
 )
 from shoal.cli.migrate.progress import LABEL, NOWHERE, Phase, Progress, started, stopped
-from shoal.cli.migrate.rollback import data_constraints, extra_copies
+from shoal.cli.migrate.rollback import data_constraints, extra_copies, finished_in_shoal
+from shoal.cli.migrate.room import node_comparison
 from shoal.cli.migrate.survey import Container, Engine, MountPoint, Survey, Volume, successors
+from shoal.model.api.volume_transfer import VolumeUse
+from shoal.model.defaults import job_schedule
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.mesh import MeshPeer
 from shoal.model.spec.service import (
     EndpointSpec,
+    Global,
     PortConfig,
     ReplicatedJob,
     ServiceMode,
     ServiceSpec,
 )
+from shoal.model.spec.task import RestartPolicy
+from shoal.model.volumes.room import DiskRoom, Fit
 
 WEB = PortConfig(protocol="tcp", target_port=80, published_port=30000)
 
@@ -161,6 +167,7 @@ def test_nfs_volume_is_remounted_instead_of_copied() -> None:
     assert mount["VolumeOptions"]["DriverConfig"]["Options"] == options
     assert not group.uncopied
     assert "is not copied" in next(notes(survey, group))
+    assert "lacks the driver and options of volume data" in "".join(notes(survey, group))
 
 
 def test_plan_reports_obstacles_that_would_lose_data() -> None:
@@ -261,3 +268,95 @@ def test_job_volume_is_copied_unless_a_service_has_the_same_name() -> None:
 def test_unfinished_job_blocks_its_group(state: str) -> None:
     said = "job job has not finished in the Swarm: wait for it, or remove it"
     assert problems(with_job("data", state)) == (said if state.endswith("ing") else "")
+
+
+def seed(condition: str, size: int = 1, ports: tuple[PortConfig, ...] = ()) -> Service:
+    found = service("seed", volume="data", size=size)
+    policy = RestartPolicy(condition=condition)
+    template = replace(found.spec.task_template, restart_policy=policy)
+    endpoint = EndpointSpec(ports=ports)
+    return replace(
+        found, spec=replace(found.spec, task_template=template, endpoint_spec=endpoint)
+    )
+
+
+def ended(state: str, slot: int = 1) -> Task:
+    return replace(task("a", slot, state), desired_state="shutdown")
+
+
+@pytest.mark.parametrize(
+    ("condition", "states", "stays_ended"),
+    [
+        ("none", ["complete"], True),
+        ("none", ["failed"], True),
+        ("on-failure", ["failed", "complete"], True),
+        ("on-failure", ["complete", "failed"], False),
+        ("any", ["complete"], False),
+        ("none", [], False),
+    ],
+)
+def test_service_that_the_swarm_leaves_ended_becomes_a_job_that_does_not_run(
+    condition: str, states: list[str], *, stays_ended: bool
+) -> None:
+    [member] = only_group(survey_of(seed(condition), tasks=tuple(map(ended, states)))).members
+    assert (job_schedule(member.spec) == "@update") is stays_ended
+
+
+def test_plan_names_each_service_that_may_run_a_second_time() -> None:
+    for survey in (
+        survey_of(seed("none")),
+        survey_of(seed("on-failure", 2), tasks=(ended("complete"), task("a", 2))),
+        survey_of(seed("none", ports=(WEB,)), tasks=(ended("complete"),)),
+    ):
+        assert "starts again in Shoal" in "".join(notes(survey, only_group(survey)))
+    idle = survey_of(seed("none", 0), tasks=(ended("complete"),))
+    assert only_group(idle).members[0].spec.mode.replicated.replicas == 0
+    assert not list(notes(idle, only_group(idle)))
+
+
+@pytest.mark.parametrize(
+    ("state", "discard", "finished"),
+    [("complete", False, {"seed"}), ("complete", True, set()), ("failed", False, set())],
+)
+def test_service_that_has_finished_in_shoal_stays_stopped_on_the_way_back(
+    state: str, finished: set[str], *, discard: bool
+) -> None:
+    moved = after(survey_of(seed("none")), Phase.MOVED)
+    shoal = replace(
+        moved.shoal, services={"seed": seed("none")}, tasks={"seed": [ended(state)]}
+    )
+    survey = replace(moved, shoal=shoal)
+    assert finished_in_shoal(survey, only_group(survey), discard=discard) == finished
+
+
+def test_plan_names_a_constraint_that_the_stack_file_must_follow() -> None:
+    survey = survey_of(service("db", rule="node.hostname==a"))
+    assert "node.hostname==a becomes node.hostname==x" in next(
+        notes(survey, only_group(survey))
+    )
+
+
+@pytest.mark.parametrize(
+    ("sizes", "has_files", "fit"),
+    [
+        ([40, 50], False, Fit.LIKELY),
+        ([60, 50], False, Fit.IMPOSSIBLE),
+        ([60, 50], True, Fit.DOUBTFUL),
+        ([101, 1], True, Fit.IMPOSSIBLE),
+        ([40], False, Fit.UNKNOWN),
+    ],
+)
+def test_volumes_of_a_node_are_compared_with_its_disk_together(
+    sizes: list[int], fit: Fit, *, has_files: bool
+) -> None:
+    survey = survey_of(service("db", volume="v{{.Task.Slot}}", size=0), tasks=())
+    copies = [copy for copy in only_group(survey).uncopied if copy.node == "id-a"]
+    uses = dict.fromkeys(copies, VolumeUse(has_files=has_files, room=DiskRoom(free=100)))
+    assert node_comparison("x", uses, dict(zip(copies, sizes, strict=False))).fit is fit
+
+
+def test_global_service_that_was_left_finished_does_not_run_at_the_next_import() -> None:
+    left = service("seed", rule=NOWHERE)
+    left = replace(left, spec=replace(left.spec, mode=ServiceMode(global_=Global())))
+    [member] = only_group(survey_of(left, tasks=())).members
+    assert job_schedule(member.spec) == "@update"

@@ -15,6 +15,7 @@ export interface AppRemoval {
   IsReview?: boolean;
   KeptReviews?: string[];
   KeptOthers?: string[];
+  OutsideFiles?: Record<string, string>;
   Warnings?: string[];
 }
 

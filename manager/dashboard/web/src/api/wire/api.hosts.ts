@@ -63,6 +63,7 @@ export interface InventoryItem {
   Hostname: string;
   State: string;
   Replication: ReplicatedVolumeStatus | null;
+  Driver: string;
 }
 
 export interface ReplicatedVolumeStatus {

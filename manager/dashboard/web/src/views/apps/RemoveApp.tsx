@@ -53,6 +53,9 @@ export function RemoveReview({ name, of }: { name: string; of: string }) {
   );
 }
 
+const lostVolumes = ({ Volumes = [], OutsideFiles = {} }: AppRemoval) =>
+  Volumes.filter((volume) => !OutsideFiles[volume]);
+
 const keptVolumes = ({ KeptVolumes = [], VolumeNotes = {} }: AppRemoval) =>
   KeptVolumes.map((volume) => (VolumeNotes[volume] ? `${volume} (${VolumeNotes[volume]})` : volume));
 
@@ -120,9 +123,14 @@ function Effects({ name }: { name: string }) {
             <Loaded from={full}>
               {(data) => (
                 <>
-                  {Boolean(data.Volumes?.length) && (
-                    <Notice tone="bad">The data in {data.Volumes?.join(", ")} will be lost.</Notice>
+                  {lostVolumes(data).length > 0 && (
+                    <Notice tone="bad">The data in {lostVolumes(data).join(", ")} will be lost.</Notice>
                   )}
+                  {Object.entries(data.OutsideFiles ?? {}).map(([volume, fate]) => (
+                    <p key={volume}>
+                      Removes {volume}; {fate}.
+                    </p>
+                  ))}
                   {keptVolumes(data).length > 0 && <p class="muted">Kept: {keptVolumes(data).join(", ")}.</p>}
                   <Field label={`Type ${name} to confirm`}>
                     <input name="Name" autocapitalize="off" autocomplete="off" required />
