@@ -97,11 +97,11 @@ def test_changed_driver_options_are_refused(cluster: Cluster, tmp_path: Path) ->
 
     deploy_with("1")
     removal = "volume rm vault_data --node w1"
-    assert f"shoal scale vault/db=0; shoal {removal}" in deploy_with("2", status=1)
+    assert f"shoal app stop vault/db; shoal {removal}" in deploy_with("2", status=1)
     mount = "src=vault_data,dst=/data,volume-opt=type=tmpfs,volume-opt=device=other"
     update = cluster.run("m1", "service", "update", "-d", f"--mount-add={mount}", "vault_db")
     assert "exists on w1 with other settings" in update.stderr
-    shoal(cluster, "m1", "scale", "vault/db=0")
+    shoal(cluster, "m1", "app", "stop", "vault/db")
     shoal(cluster, "m1", *removal.split())
     deploy_with("2")
     assert "uid=2" in inside(cluster, "w1", "vault_db", "grep /data /proc/mounts")

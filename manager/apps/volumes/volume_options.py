@@ -176,7 +176,7 @@ def _stop_commands(view: View, source: str) -> Iterator[str]:
             keeps = adopted_volumes(view, service) is not None
             steps = ServiceSteps(view, service.spec)
             if steps.app:
-                yield steps.scale(0).command
+                yield steps.stop().command
             else:
                 yield f"docker service scale {name}=0" if keeps else f"docker service rm {name}"
 
