@@ -14,6 +14,7 @@ import pytest
 from agent.backups.files import instant_copy, settled_files
 from agent.backups.files.instant_copy import InstantCopy
 from shoal.model.errors import FailedPrecondition
+from tests.small_file_system import small_file_system
 
 pytestmark = pytest.mark.root
 
@@ -83,14 +84,25 @@ def mapping(volume: Path) -> Iterator[mmap.mmap]:
 
 async def test_copy_has_writes_through_a_mapping(volume: Path, mapping, monkeypatch) -> None:
     """Only the first write to a page changes the file's times."""
-    monkeypatch.setattr(settled_files, "_WRITE_NS", 0)
+    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
     mapping.write(b"n")
     await check_copy_after(volume, lambda: mapping.write(b"ew"))
 
 
+async def test_copy_has_writes_that_set_no_time_at_all(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
+    with small_file_system(tmp_path / "memory", 1) as memory:
+        (memory / "copy").mkdir()
+        (volume := memory / "volume").mkdir()
+        (volume / "table").write_text("old")
+        with (volume / "table").open("r+b") as file, mmap.mmap(file.fileno(), 0) as mapping:
+            mapping.write(b"n")
+            await check_copy_after(volume, lambda: mapping.write(b"ew"))
+
+
 async def test_copy_has_a_directory_that_replaced_another(volume: Path, monkeypatch) -> None:
     """A rename changes no time of the files in the directory."""
-    monkeypatch.setattr(settled_files, "_WRITE_NS", 0)
+    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
     (volume / "linked/1").write_text("new")
     shutil.copystat(volume / "dropped/1", volume / "linked/1")
 
@@ -114,7 +126,7 @@ async def test_copy_writes_through_no_link_of_an_earlier_pass(volume: Path) -> N
 
 
 async def test_unchanged_file_is_not_copied_during_the_pause(volume: Path, monkeypatch) -> None:
-    monkeypatch.setattr(settled_files, "_WRITE_NS", 0)
+    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
     copy, earlier = volume.with_name("copy") / "linked/1", volume.with_name("earlier")
     await check_copy_after(volume, lambda: earlier.hardlink_to(copy))
     assert copy.samefile(earlier)

@@ -21,20 +21,14 @@ from agent.engine.volume_replacement import (
 )
 from agent.volumes.moving.messages import PassFailed
 from agent.volumes.moving.partial_copies import APPLIED, FILES, PartialCopies
-from agent.volumes.moving.steps import running_step
+from agent.volumes.moving.steps import running_step, synced_afterwards
 from agent.volumes.records import check_volume
-from shoal.common.aio.copy_watch import (
-    begin_counting,
-    note_activity,
-    watched_copy,
-    watching_writeback,
-)
+from shoal.common.aio.copy_watch import begin_counting, note_activity, watched_copy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
 from shoal.common.host.boots import host_boot_id
 from shoal.common.linux.background_work import Rank
-from shoal.common.linux.libc import sync_file_system
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_moves import MoveEvent, MoveSwap
 from shoal.model.errors import ClusterError, FailedPrecondition, ResourceExhausted
@@ -115,21 +109,19 @@ class VolumeMoveHandlers:
         meter = begin_counting(call.number("size", 0) or None)
         await asyncio.to_thread(copy.mkdir, 0o700, parents=True, exist_ok=True)
         try:
-            async with (
-                room_guard(copy, f"a copy of volume {name}"),
-                running_step("receive", copy, self._boot_id, source, _rank(call)) as lines,
-            ):
-                async for line in lines:  # the programs print one only while they get on
-                    meter.add(int(line) - meter.done)
-                    note_activity()
-                    changed.set()
+            async with synced_afterwards(copy):
+                async with (
+                    room_guard(copy, f"a copy of volume {name}"),
+                    running_step("receive", copy, self._boot_id, source, _rank(call)) as lines,
+                ):
+                    async for line in lines:  # the programs print one only while they get on
+                        meter.add(int(line) - meter.done)
+                        note_activity()
+                        changed.set()
+                return await asyncio.to_thread((copy / APPLIED).read_text)
         finally:
             with suppress(FileNotFoundError):
                 os.utime(copy)
-        token = await asyncio.to_thread((copy / APPLIED).read_text)
-        with watching_writeback():
-            await asyncio.to_thread(sync_file_system, copy)
-        return token
 
     @handles(shoal_routes.MOVE_LABELS)
     async def labels(self, call: Call) -> web.StreamResponse:

@@ -14,7 +14,7 @@ from subprocess import DEVNULL, PIPE
 
 from agent.backups.databases.detection import below
 from agent.backups.files.other_files import remove
-from agent.backups.files.settled_files import settled_files, stamp_of
+from agent.backups.files.settled_files import settled_files, stamp_at
 from agent.backups.files.snapshots import view_of
 from agent.backups.scripts import last_lines
 from agent.disk.room_guard import room_guard
@@ -118,4 +118,4 @@ class InstantCopy:
             copied.st_size,
             copied.st_mtime_ns,
         )
-        return is_same and stamp_of(path, original) in self._settled
+        return is_same and stamp_at(path, original) in self._settled

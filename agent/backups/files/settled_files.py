@@ -2,46 +2,41 @@
 
 import os
 import stat
-import time
 from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
 from agent.backups.databases.detection import below
+from agent.disk.change_times import settle, stamp_of
 from agent.runtime.oci.rootfs import open_inside
-from shoal.common.linux import libc
 
-_WRITE_NS = 2 * 10**9
-"""A write stamps its file with a coarse clock, and before its data arrives."""
+_SETTLED_SECONDS = 2
+"""Younger files are copied again during the pause, so this must be short."""
 _MAX_FILES = 500_000
 """Bounds the memory. More files than these cannot be compared during a pause."""
 
 
-def stamp_of(path: str, status: os.stat_result) -> int:
-    """The inode counts, because renaming a directory changes no time of the files in it."""
-    return hash((path, status.st_ino, status.st_ctime_ns))
+def stamp_at(path: str, status: os.stat_result) -> int:
+    return hash((path, stamp_of(status)))
 
 
 def settled_files(volume: Path, known: set[int]) -> set[int]:
     """Return the stamps of the settled files. `known` is the previous result."""
-    limit, settled = time.time_ns() - _WRITE_NS, set[int]()
+    settled = set[int]()
     for path, status in islice(_files_in(volume), _MAX_FILES):
-        if (stamp := stamp_of(path, status)) in known:
-            settled.add(stamp)
-        elif status.st_ctime_ns < limit:
-            with suppress(OSError):  # it is copied again, and `cp` reports a lasting error
-                if stat.S_ISREG(status.st_mode):
-                    _write_back(volume, path)
+        with suppress(OSError):  # it is copied again, and `cp` reports a lasting error
+            if (stamp := stamp_at(path, status)) in known or _settle(volume, path, status):
                 settled.add(stamp)
     return settled
 
 
-def _write_back(volume: Path, path: str) -> None:
-    """A write through `mmap` changes the file's times only if its page was clean."""
-    descriptor = open_inside(volume, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOFOLLOW)
+def _settle(volume: Path, path: str, status: os.stat_result) -> bool:
+    mode = os.O_RDONLY | os.O_NONBLOCK if stat.S_ISREG(status.st_mode) else os.O_PATH
+    descriptor = open_inside(volume, path, mode | os.O_NOFOLLOW)
     try:
-        libc.write_back(descriptor)
+        is_same = os.path.samestat(os.fstat(descriptor), status)
+        return is_same and settle(descriptor, status, _SETTLED_SECONDS)
     finally:
         os.close(descriptor)
 

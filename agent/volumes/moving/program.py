@@ -38,7 +38,10 @@ from shoal.model.errors import Conflict
 
 FAILED = 3
 """The exit status after `PassFailed`. After any other, the partial copy is still of use."""
-_FAILURES = (PassFailed, Interrupted, Conflict, OSError, sqlite3.Error, msgspec.MsgspecError)
+_FAILURES = (
+    *(PassFailed, Interrupted, Conflict, OSError, sqlite3.Error, msgspec.MsgspecError),
+    OverflowError,  # a file's time may be centuries away
+)
 
 
 def list_copy(directory: Path, boot: int, output: BinaryIO) -> None:

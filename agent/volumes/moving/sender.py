@@ -3,11 +3,10 @@
 import errno
 import os
 import stat
-import time
 from collections.abc import Iterator
 from contextlib import closing
 
-from agent.disk.change_times import settle, stamps_mapped_writes
+from agent.disk.change_times import settle, stamp_of
 from agent.volumes.moving import blocks
 from agent.volumes.moving.directories import Directories, path_of
 from agent.volumes.moving.messages import (
@@ -32,7 +31,7 @@ from agent.volumes.moving.messages import (
 )
 
 SETTLED_SECONDS = 60
-"""A younger ctime proves nothing: its clock is coarse, and direct I/O may be under way."""
+"""How long direct I/O may take, even on a disk that is throttled."""
 _REPLACED = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 _FILES_PER_ADVANCE = 256
 
@@ -48,8 +47,6 @@ class Sender:
         self._output = output
         self._boot = boot
         self._is_final = is_final
-        self._settled_before = time.time_ns() - SETTLED_SECONDS * 10**9
-        self._stamping_devices: dict[int, bool] = {}
         self._first_names: dict[tuple[int, int], Location] = {}
         self._directory: Location = ()
         self._is_entered = False
@@ -181,8 +178,6 @@ class Sender:
         self, descriptor: int, name: bytes, status: os.stat_result, known: Digests
     ) -> None:
         metadata = self._metadata(descriptor, status)
-        if metadata.stamp is not None:
-            settle(descriptor)
         self._change(Open(name))
         has_holes, seen = blocks.is_sparse(status), set[int]()
         room = status.st_blocks * 512  # the total of the progress is the volume's room
@@ -199,15 +194,11 @@ class Sender:
         self._change(Close(status.st_size, metadata))
 
     def _stamp_of(self, status: os.stat_result) -> int:
-        """The inode counts, because renaming a directory changes no time of the files in it."""
-        return hash((self._boot, status.st_dev, status.st_ino, status.st_ctime_ns))
+        return hash((self._boot, stamp_of(status)))
 
     def _metadata(self, descriptor: int, status: os.stat_result, path: bytes = b"") -> Metadata:
         """`path` stands in for a descriptor that was opened with O_PATH."""
-        if (is_stamping := self._stamping_devices.get(status.st_dev)) is None:
-            is_stamping = stamps_mapped_writes(descriptor)
-            self._stamping_devices[status.st_dev] = is_stamping
-        is_settled = is_stamping and status.st_ctime_ns < self._settled_before
+        is_settled = settle(descriptor, status, SETTLED_SECONDS)
         return Metadata(
             status.st_mode,
             status.st_uid,

@@ -1,6 +1,7 @@
-"""Runs a step of `program` between two streams."""
+"""Runs a step of `program` between two streams, and syncs what it has written."""
 
 import asyncio
+import errno
 import os
 import sys
 from asyncio.subprocess import PIPE
@@ -12,7 +13,9 @@ from agent.volumes.moving import program
 from agent.volumes.moving.messages import PassFailed
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.concurrent import alongside
+from shoal.common.aio.copy_watch import watching_writeback
 from shoal.common.linux.background_work import Rank, ranked_program
+from shoal.common.linux.libc import sync_file_system_of
 from shoal.model.errors import Unavailable
 
 _PROGRAM = (sys.executable, "-P", "-m", program.__name__)
@@ -51,6 +54,25 @@ async def running_step(
         raise PassFailed(said)
     if status:
         raise Unavailable(said.rpartition("\n")[2] or "the program that copies was killed")
+
+
+@asynccontextmanager
+async def synced_afterwards(directory: Path) -> AsyncIterator[None]:
+    """Write a partial copy to disk after the block, and raise `PassFailed` if a write is lost.
+
+    The kernel reports that only once, so the next pass would trust the copy's inventory.
+    """
+    descriptor = await asyncio.to_thread(os.open, directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield
+        try:
+            with watching_writeback():
+                await asyncio.to_thread(sync_file_system_of, descriptor, directory)
+        except OSError as error:
+            reason = os.strerror(error.errno or errno.EIO)
+            raise PassFailed(f"the new node's disk has lost a write: {reason}") from error
+    finally:
+        os.close(descriptor)
 
 
 async def _feed(source: AsyncIterable[bytes], pipe: asyncio.StreamWriter) -> None:

@@ -169,9 +169,14 @@ def sync_file_system(directory: StrPath) -> None:
     """Wait until everything written to the directory's file system is on disk."""
     handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        check(LIBC.syncfs(handle), directory)
+        sync_file_system_of(handle, directory)
     finally:
         os.close(handle)
+
+
+def sync_file_system_of(descriptor: int, name: StrPath) -> None:
+    """Also raises for each write that has failed since the descriptor was opened."""
+    check(LIBC.syncfs(descriptor), name)
 
 
 def file_system_type(descriptor: int) -> int:

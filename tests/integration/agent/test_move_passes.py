@@ -1,5 +1,7 @@
 """The passes of a move make an exact copy, whatever happens between and during them."""
 
+import ctypes
+import errno
 import io
 import mmap
 import os
@@ -8,8 +10,11 @@ import shutil
 import socket
 import stat
 import struct
+import subprocess
+import sys
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
@@ -18,11 +23,13 @@ from types import SimpleNamespace
 import pytest
 
 from agent.disk.change_times import stamps_mapped_writes
-from agent.volumes.moving import messages, sender
+from agent.volumes.moving import messages, program, sender
 from agent.volumes.moving.messages import Interrupted, PassFailed, Writer, read_messages
 from agent.volumes.moving.partial_copies import APPLIED, FILES, PartialCopies, locked
 from agent.volumes.moving.program import list_copy, receive
+from agent.volumes.moving.steps import synced_afterwards
 from shoal.common.clock import SystemClock
+from shoal.common.linux import libc
 from shoal.model.errors import Conflict
 from tests.small_file_system import small_file_system
 from tests.tools import UNSUPPORTED
@@ -175,6 +182,70 @@ def test_write_to_a_dirty_mapped_page_arrives(tmp_path: Path, is_in_memory: bool
             move.advance()
             pages[:5] = b"later"
         move.finish()
+
+
+def test_end_of_a_write_that_was_under_way_arrives(move: Move, monkeypatch) -> None:
+    """One `write` sets the ctime when it begins, and then extends the file page by page."""
+    monkeypatch.setattr(sender, "SETTLED_SECONDS", -60)
+    with (move.volume / "log").open("wb") as file, ThreadPoolExecutor() as threads:
+        metadata = sender.Sender._metadata
+
+        def begin_write(self, descriptor, status, *rest):
+            if stat.S_ISDIR(status.st_mode):  # the file is the next one to be read
+                threads.submit(os.writev, file.fileno(), [bytes(MB)] * 48)
+                while not os.fstat(file.fileno()).st_size:
+                    os.sched_yield()
+            return metadata(self, descriptor, status, *rest)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(sender.Sender, "_metadata", begin_write)
+            move.advance()
+    move.finish()
+
+
+def test_age_of_a_file_is_judged_by_the_clock_when_it_is_read(move: Move, monkeypatch) -> None:
+    """After a step back, new files look old to a limit from the start of the pass."""
+    monkeypatch.setattr(sender, "SETTLED_SECONDS", 60)
+    (move.volume / "file").write_text("new")
+    list_copy(move.copy, move.boot, inventory := io.BytesIO())
+    with monkeypatch.context() as patch:
+        patch.setattr(time, "time_ns", lambda: 2**62)
+        one_pass = sender.Sender(
+            str(move.volume), Writer(changes := io.BytesIO()), 1, is_final=False
+        )
+    one_pass.run(read_messages(io.BytesIO(inventory.getvalue())))
+    sent = read_messages(io.BytesIO(changes.getvalue()))
+    assert [m.metadata.stamp for m in sent if isinstance(m, messages.Close)] == [None]
+
+
+def test_file_that_no_message_can_describe_asks_for_a_whole_copy(
+    move: Move, tmp_path: Path
+) -> None:
+    list_copy(move.copy, move.boot, inventory := io.BytesIO())
+    with small_file_system(tmp_path / "memory", 1) as volume:
+        (volume / "from-windows").touch()
+        os.utime(volume / "from-windows", (0, -11_644_473_600))  # the year 1601
+        command = (sys.executable, "-m", program.__name__, "send", volume, "boot")
+        sent = subprocess.run(
+            command, input=inventory.getvalue(), capture_output=True, check=False
+        )
+    with pytest.raises(PassFailed):
+        move.apply(sent.stdout)
+
+
+async def test_pass_fails_for_good_if_the_disk_has_lost_a_write(
+    move: Move, monkeypatch
+) -> None:
+    """The kernel reports that once, so another pass would trust the inventory."""
+
+    def fail(_: int) -> int:
+        ctypes.set_errno(errno.EIO)
+        return -1
+
+    monkeypatch.setattr(libc.LIBC, "syncfs", fail)
+    with pytest.raises(PassFailed, match="Input/output error"):
+        async with synced_afterwards(move.volume):
+            pass
 
 
 def test_files_of_swapped_directories_arrive(move: Move) -> None:
