@@ -9,8 +9,10 @@ from manager.agents import move_passes
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
+from manager.images.service_pulls import fetch_for_service
 from manager.operations.lookup import find_node
-from manager.volumes.moves import stopped_hold
+from manager.state.capabilities import has_capability
+from manager.volumes.moves import moving_services, stopped_hold
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.copy_watch import CopyWatch
 from shoal.common.engine_http.call import Call, Stream
@@ -19,6 +21,7 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_moves import MoveEvent, MovePass, MoveSwap
 from shoal.model.capabilities import Capability, reported_capabilities
+from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 from shoal.model.volumes.copy_progress import CopyKind
@@ -43,6 +46,10 @@ class VolumeMoveHandlers:
             raise InvalidArgument("source and target must be different nodes", field="Target")
         if request.hold or request.token or request.is_whole:
             self._check_hold(request, source, target)
+        if request.is_of_images:
+            stream = await call.stream("application/json")
+            await self._fetch_images(stream, request.volume, source, target)
+            return stream.response
         # The dashboard lists the leader's copies.
         leader = self._backend.leader()
         if leader is not None and _makes_passes(self._memory.node(leader)):
@@ -63,6 +70,32 @@ class VolumeMoveHandlers:
             result = MoveEvent(error=str(error))
         await stream.json(result)
         return stream.response
+
+    async def _fetch_images(
+        self, stream: Stream, volume: str, source: Node, target: Node
+    ) -> None:
+        """Only an image with a digest can be fetched in advance. A task fetches any other."""
+        view, agents, sealer = (
+            self._memory,
+            self._backend.agents,
+            self._backend.operations.sealer,
+        )
+        services = moving_services(view, volume, source.id)
+        for image, service in {image_of(s.spec): s for s in services}.items():
+            name, _, digest = image.partition("@")
+            # COMPAT(peer 0.1): Nodes of 0.1 fetch nothing in advance.
+            if not (digest and has_capability(view, target, Capability.IMAGE_SHARING)):
+                continue
+            try:
+                async with alongside(_name_image(stream, name)):
+                    await fetch_for_service(view, agents, sealer, target, service)
+            except ClusterError as error:
+                warning = (
+                    f"{target.name} has not fetched the image {name}, and tries again while"
+                    f" service {service.spec.name} is stopped: {error}"
+                )
+                await stream.json(MoveEvent(warning=warning))
+        await stream.json(MoveEvent(is_done=True))
 
     def _check_hold(self, request: MovePass, source: Node, target: Node) -> None:
         hold = stopped_hold(self._memory, request.hold)
@@ -96,6 +129,13 @@ class VolumeMoveHandlers:
 
 def _makes_passes(node: Node | None) -> bool:
     return node is not None and Capability.MOVE_PASSES in (reported_capabilities(node) or ())
+
+
+async def _name_image(stream: Stream, name: str) -> None:
+    """A node that has the image answers before the first event."""
+    while True:
+        await asyncio.sleep(_PROGRESS_SECONDS)
+        await stream.json(MoveEvent(image=name))
 
 
 async def _send_progress(stream: Stream, watch: CopyWatch) -> None:

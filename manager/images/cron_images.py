@@ -10,16 +10,11 @@ from functools import partial
 import structlog
 
 from manager.agents.connector import AgentConnector
-from manager.images.copies import fetch_image
 from manager.images.hosts import cron_image_nodes, cron_jobs
-from manager.operations.credentials import registry_auth_of
-from manager.operations.image_logins import source_login
+from manager.images.service_pulls import fetch_for_service
 from manager.orchestration.controller_runner import Jobs
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.common.engine_http.callers import acting_as
-from shoal.model.access.audit import SHOAL
-from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.objects import Service
 
@@ -38,9 +33,7 @@ async def pull_for(view: View, agents: AgentConnector, sealer: Sealer, job: Serv
     """Have a node that can run a job get its image; raise `ClusterError` if it cannot."""
     if not (nodes := cron_image_nodes(view, job.spec)):
         raise Unavailable("no node that is up can run it")
-    login = registry_auth_of(sealer, job) or source_login(view, sealer, job.spec)
-    with acting_as(SHOAL):
-        await fetch_image(agents, nodes[0], image_of(job.spec), for_app=True, login=login)
+    await fetch_for_service(view, agents, sealer, nodes[0], job)
 
 
 class CronImages:

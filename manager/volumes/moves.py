@@ -124,6 +124,17 @@ def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
     ]
 
 
+def moving_services(view: View, volume: str, source: NodeID) -> list[Service]:
+    """Return the services that a move of the volume stops, and starts on its target."""
+    users = (view.service(task.service_id) for task in users_of(view, (volume,), source))
+    found = {
+        service.id: service
+        for user in filter(None, users)
+        for service in (user, *linked_services(view, user.spec))
+    }
+    return list(found.values())
+
+
 def awaited_reboot(view: View, request: HoldRequest) -> str:
     """Return the reboot that a move between these nodes must wait for, or ""."""
     queue = view.keyed(RollingReboot, QUEUE)

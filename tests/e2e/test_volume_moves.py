@@ -13,6 +13,7 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of
+from tests.e2e.host_registry import registry_on
 from tests.e2e.images import debian_image
 from tests.polling import eventually
 
@@ -138,6 +139,22 @@ def test_service_starts_on_its_old_node_if_the_final_pass_is_interrupted(pair: C
     assert "notes" not in pair.docker("m1", "volume", "ls", "-q")
     shoal(pair, "m1", "volume", "rm", "notes", "--node=m1", "--yes")
     assert not copy.exists()
+
+
+@pytest.mark.release
+def test_new_node_has_the_image_before_the_service_stops(pair: Cluster, tmp_path: Path) -> None:
+    with registry_on(pair, "w1", tmp_path) as registry:
+        pair.docker("w1", "run", "--name=changed", "busybox", "touch", "/changed")
+        pair.docker("w1", "commit", "changed", tag := f"{registry}/shop")
+        pair.docker("w1", "push", tag)
+        image = pair.docker("w1", "image", "inspect", "-f", "{{index .RepoDigests 0}}", tag)
+        create_on_worker(pair, "shop", "--mount=src=shop,dst=/v", image, "sleep", "9999")
+        said = shoal(
+            pair, "m1", "volume", "move", "shop", "--to=m1", "--before=false", status=1
+        )
+    assert "warning" not in said
+    pair.docker("m1", "image", "inspect", image)
+    pair.docker("m1", "service", "rm", "shop")
 
 
 @pytest.fixture

@@ -1,6 +1,7 @@
 """Asks a manager for the passes that copy one moving volume, and shows their progress."""
 
 import sys
+from contextlib import suppress
 
 from msgspec.structs import replace
 from multidict import MultiDict
@@ -30,6 +31,7 @@ class MovingVolume:
         self, source: HostVolume, target: HostVolume, size: int | None, *, force: bool
     ) -> None:
         self._source = source
+        self._target_name = target.hostname
         self._request = MovePass(
             volume=source.name, source=source.node, target=target.node, force=force, size=size
         )
@@ -40,6 +42,24 @@ class MovingVolume:
     @property
     def is_copied_whole(self) -> bool:
         return self._request.is_whole
+
+    async def fetch_images(self) -> None:
+        """Have the target fetch the images of the volume's services while they run."""
+        request, named = replace(self._request, is_of_images=True), ""
+        # COMPAT(peer 0.6): With an older manager, the new tasks fetch their images.
+        with suppress(UnknownRoute):
+            path = VOLUME_MOVE_PASS.path()
+            async with self._source.client.stream("POST", path, body=request) as chunks:
+                async for event in json_lines(chunks, MoveEvent):
+                    if event.warning:
+                        print(f"warning: {printable(event.warning)}", file=sys.stderr)
+                    elif event.image not in ("", named):
+                        named = event.image
+                        line = f"Fetching image {named} on {self._target_name}"
+                        print(printable(line), file=sys.stderr)
+                    elif event.is_last:
+                        return
+            raise Unavailable(f"volume {request.volume} was not moved: the manager has stopped")
 
     async def copy_in_advance(self) -> float:
         """Make one pass while the services run; return its seconds."""

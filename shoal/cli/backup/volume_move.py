@@ -23,7 +23,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import HOLD_CREATE, VOLUME_REMOVE, VOLUME_STATUS
 from shoal.model.api.volume_moves import PARTIAL_COPY_TIME
 from shoal.model.api.volume_transfer import HoldRequest, VolumeUse
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.volumes.room import Comparison, CopySize, Fit, compare, total_size
 
 
@@ -111,7 +111,10 @@ async def _copy(
         print(f"Copying {volume.title} to {target.hostname}", flush=True)
         size = use.size.expected if use.size else None
         moving[volume.name] = MovingVolume(volume, target, size, force=arguments.force)
+    outdated = await _outdated(sources)
     with _naming_partial_copies(moving, target, force=arguments.force):
+        for moving_volume in moving.values():
+            await moving_volume.fetch_images()
         await copy_in_advance(list(moving.values()))
         if any(volume.is_copied_whole for volume in moving.values()):  # room may have run out
             await _check_room(hold.volumes, [await _measure(v) for v in sources], target)
@@ -120,7 +123,22 @@ async def _copy(
             await Follower().ask(volume.check_stoppable)
         await sources[0].run_hook(arguments.before, arguments.hook_user)
         async with services_stopped(target.client, hold) as hold_id:
+            if left := await Follower().ask(_outdated, sources) - outdated:
+                raise FailedPrecondition(
+                    f"another command has moved or restored volume {min(left)} meanwhile, so"
+                    f" the copy on {sources[0].hostname} is outdated: see `shoal volume ls`"
+                )
             await finish_copies(list(moving.values()), hold_id)
+
+
+async def _outdated(sources: list[HostVolume]) -> set[str]:
+    """Return the names of the volumes whose services have left for a copy on another node."""
+    return {
+        volume.name
+        for volume in sources
+        for place in await places_of(volume.client, volume.name)
+        if place.node_id == volume.node and place.is_outdated
+    }
 
 
 @contextmanager

@@ -19,6 +19,7 @@ class MovePass(FullJSON, frozen=True, kw_only=True):
         hold: the hold that has stopped the volume's tasks. The pass is then the final one.
         token: from the final pass. Nothing is copied; the copy becomes the target's volume.
         is_whole: needs no partial copy: an archive of all files becomes the target's volume.
+        is_of_images: nothing is copied; the target fetches the images of the volume's services.
         force: the target's volume may have files, which are replaced.
         size: the volume's bytes, for the progress.
     """
@@ -29,6 +30,7 @@ class MovePass(FullJSON, frozen=True, kw_only=True):
     hold: str = ""
     token: str = ""
     is_whole: bool = False
+    is_of_images: bool = False
     force: bool = False
     size: int | None = None
 
@@ -40,6 +42,8 @@ class MoveEvent(FullJSON, frozen=True, kw_only=True):
         error: why the pass was interrupted. The partial copy is kept.
         obstacle: why only a whole copy can move the volume. The partial copy is deleted.
         token: after the final pass, names the completed copy.
+        image: the image that the target is fetching.
+        warning: why the target has not fetched an image.
     """
 
     progress: CopyProgress | None = None
@@ -47,6 +51,8 @@ class MoveEvent(FullJSON, frozen=True, kw_only=True):
     error: str = ""
     obstacle: str = ""
     token: str = ""
+    image: str = ""
+    warning: str = ""
 
     @property
     def is_last(self) -> bool:
