@@ -10,6 +10,7 @@ from manager.agents.connector import AgentConnector
 from shoal.common.aio.copy_watch import counted, follow_progress, replacing_data
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Request, build_target
+from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.routes.route import Route
 from shoal.model.api.volume_moves import MoveEvent, MoveSwap
@@ -29,6 +30,7 @@ async def copy_changes(
         return response
 
     async with AsyncExitStack() as stack:
+        stack.enter_context(bulk_transfer())
         inventory = await begin(target, shoal_routes.MOVE_LIST, b"")
         changes = await begin(source, shoal_routes.MOVE_SEND, inventory.body)
         events = await begin(target, shoal_routes.MOVE_RECEIVE, changes.body)

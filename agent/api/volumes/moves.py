@@ -29,6 +29,7 @@ from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
 from shoal.common.host.boots import host_boot_id
 from shoal.common.linux.background_work import Rank
+from shoal.common.linux.process_memory import bulk_transfer
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_moves import MoveEvent, MoveSwap
 from shoal.model.errors import ClusterError, FailedPrecondition, ResourceExhausted
@@ -77,7 +78,8 @@ class VolumeMoveHandlers:
             await call.stream("application/octet-stream"),
             call.chunks(_CHUNK_BYTES),
         )
-        with suppress(ClusterError):  # the next step finds that the stream is cut short
+        # After an error, the next step finds that the stream is cut short.
+        with suppress(ClusterError), bulk_transfer():
             async with running_step(
                 step, directory, self._boot_id, source, _rank(call)
             ) as output:
@@ -94,7 +96,9 @@ class VolumeMoveHandlers:
             heartbeats(stream, lambda: MoveEvent(progress=watch.progress()), changed),
         ):
             try:
-                result = MoveEvent(token=await self._apply(call, name, changed), is_done=True)
+                with bulk_transfer():
+                    token = await self._apply(call, name, changed)
+                result = MoveEvent(token=token, is_done=True)
             except (PassFailed, ResourceExhausted) as error:
                 await asyncio.to_thread(self._copies.discard, name)
                 result = MoveEvent(obstacle=printable(str(error)))
