@@ -148,6 +148,7 @@ def test_new_node_has_the_image_before_the_service_stops(pair: Cluster, tmp_path
         pair.docker("w1", "commit", "changed", tag := f"{registry}/shop")
         pair.docker("w1", "push", tag)
         image = pair.docker("w1", "image", "inspect", "-f", "{{index .RepoDigests 0}}", tag)
+        pair.docker("w1", "image", "rm", tag)
         create_on_worker(pair, "shop", "--mount=src=shop,dst=/v", image, "sleep", "9999")
         said = shoal(
             pair, "m1", "volume", "move", "shop", "--to=m1", "--before=false", status=1

@@ -19,7 +19,8 @@ Digests = dict[int, bytes]
 """By the number of a file's segment, the digests of its blocks. Holes may be left out."""
 
 _FRAME_BYTES, _MAX_FRAME_BYTES = 256 << 10, 1 << 31
-_REPORT_SECONDS = 0.5
+_REPORT_SECONDS, _REPORT_BYTES = 0.5, 2 << 20
+"""Bytes count too, because the buffers before a slow link take many megabytes at once."""
 
 
 class PassFailed(Exception):
@@ -170,6 +171,7 @@ class Writer:
         self._pending: list[Message] = []
         self._size = 0
         self._done = 0
+        self._reported = 0
         self._report_at = 0.0
 
     def send(self, message: Message, size: int = 100) -> None:
@@ -180,8 +182,10 @@ class Writer:
 
     def advance(self, size: int) -> None:
         self._done += size
-        if (now := monotonic()) >= self._report_at:
+        now = monotonic()
+        if now >= self._report_at or self._done >= self._reported + _REPORT_BYTES:
             self._report_at = now + _REPORT_SECONDS
+            self._reported = self._done
             self._pending.append(Working(self._done))
             self.flush()
 

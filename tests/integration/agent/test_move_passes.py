@@ -248,6 +248,15 @@ async def test_pass_fails_for_good_if_the_disk_has_lost_a_write(
             pass
 
 
+def test_progress_travels_with_the_data_that_fills_the_buffers(move: Move) -> None:
+    """A slow link may take minutes for what the sender has written in a moment."""
+    (move.volume / "large").write_bytes(os.urandom(8 * MB))
+    reports = []
+    with pytest.raises(Interrupted):
+        receive(move.copy, 1, io.BytesIO(move.changes()[: 5 * MB]), reports.append)
+    assert reports[-1] >= 4 * MB
+
+
 def test_files_of_swapped_directories_arrive(move: Move) -> None:
     for name in "ab":
         (move.volume / name).mkdir()
