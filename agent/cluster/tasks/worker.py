@@ -237,6 +237,7 @@ class Worker:
 
     async def _save_and_catch_up(self) -> None:
         """Write the journal, and run what has waited for it, unless later assignments run."""
+        await self._wait_for_writer()  # assignments may be postponed during this wait
         postponed, running = self._postponed, self._running
         await self._save()
         if postponed is None:

@@ -30,10 +30,12 @@ def assigned(task: str) -> Assignments:
     return replace(NOTHING, tasks=tasks)
 
 
+@pytest.mark.parametrize("has_unsaved_status", [False, True])
 async def test_routes_follow_at_once_and_tasks_once_the_disk_responds(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_unsaved_status: bool
 ) -> None:
-    monkeypatch.setattr(worker_module, "JOURNAL_STALL_SECONDS", 0.01)
+    monkeypatch.setattr(worker_module, "JOURNAL_STALL_SECONDS", 0.05)
+    monkeypatch.setattr(worker_module, "JOURNAL_DELAY_SECONDS", 0.01)
     journal, responds, clock = Journal(tmp_path), threading.Event(), SystemClock()
     save = journal.save
     journal.save = lambda content: responds.wait(30) and save(content)
@@ -41,6 +43,8 @@ async def test_routes_follow_at_once_and_tasks_once_the_disk_responds(
     links = replace(worker_links(Mock(), network), proxies=proxies)
     worker = Worker(journal, FakeHost(clock), links, Reports(), clock, random.Random(1))
     async with alongside(worker.run()):
+        if has_unsaved_status:  # its write then waits behind that of the assignments
+            asyncio.get_running_loop().call_soon(worker._unsaved.set)
         for revision, task in enumerate(("old", "new"), 1):
             await worker.apply(
                 Stamp(incarnation=0, epoch=1, revision=revision), assignments := assigned(task)
