@@ -263,7 +263,7 @@ class _ClusterSearch:
                 skips_archive=search.skips_archive and not search.follow,
             )
         async with aclosing(self._hosts.answers(node, search, LogPage)) as pages:
-            async for whole in pages:
+            while (whole := await self._next_page(node, pages)) is not None:
                 page, last = self._visible(whole), whole.lines[-1].time if whole.lines else ""
                 page = self._with_context_warning(node, page)
                 if node in self._awaited:
@@ -274,6 +274,12 @@ class _ClusterSearch:
                         await self._lines.put(page.lines)
                 # Only now: a page that still waited for its turn is lost when the node fails.
                 reached[node] = max(reached.get(node, ""), last, page.next)
+
+    async def _next_page(self, node: NodeID, pages: AsyncIterator[LogPage]) -> LogPage | None:
+        """Until a node has sent its earlier lines, those of all other nodes wait for it."""
+        watch = [self._hosts.fail_when_frozen(node)] if node in self._awaited else []
+        async with alongside(*watch):
+            return await anext(pages, None)
 
     def _with_context_warning(self, node: NodeID, page: LogPage) -> LogPage:
         # COMPAT(peer 0.6): An agent before 0.7 sends only the matching lines.

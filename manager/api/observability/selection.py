@@ -11,15 +11,15 @@ from shoal.model.apps.names import service_prefixes
 from shoal.model.canary.records import Canary
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID, ServiceID
-from shoal.model.logs.search import OwnerSelection
+from shoal.model.logs.search import NO_SERVICE, OwnerSelection
 from shoal.model.objects import Node
 
 
 def selected_services(view: View, call: Call, *, checks_owners: bool = False) -> frozenset[str]:
     """Return the selected service names (empty: all), which may be of removed services.
 
-    A name does not prove ownership. So a user who is limited to apps can select a removed
-    service only if the handler `checks_owners` of what it finds.
+    A name does not prove ownership. So a user who is limited to apps can name a removed service
+    only if the handler `checks_owners`, and only `selected_owners` then has that name.
     """
     if caller_apps():
         return _selected_in_apps(view, call, allows_removed=checks_owners)
@@ -42,9 +42,11 @@ def selected_owners(view: View, call: Call) -> OwnerSelection:
     if not caller_apps():
         return OwnerSelection(apps=frozenset(apps))
     starts = {app: int(start.timestamp()) for app, start in app_starts(view).items()}
-    is_narrowed = apps or any(call.texts("service"))
+    services = frozenset(filter(None, call.texts("service")))
     return OwnerSelection(
-        apps=frozenset(apps if is_narrowed else starts), readable_since=starts
+        apps=frozenset(apps if apps or services else starts),
+        services=services,
+        readable_since=starts,
     )
 
 
@@ -73,16 +75,17 @@ def _selected_in_apps(view: View, call: Call, *, allows_removed: bool) -> frozen
         key: service.spec.name for service in own for key in (service.id, service.spec.name)
     }
     prefixes = tuple(prefix for app in caller_apps() for prefix in service_prefixes(app))
-    names = set()
-    for text in filter(None, call.texts("service")):
+    texts = list(filter(None, call.texts("service")))
+    for text in texts:
         if text not in known and not (allows_removed and text.startswith(prefixes)):
             raise NotFound(f"service {text} not found")
-        names.add(known.get(text, text))
-    for app in _selected_apps(call) or ([] if names else [""]):
+    # Nodes must not search a foreign log: even without its lines, a page's end shows a match.
+    names = {known[text] for text in texts if text in known}
+    for app in _selected_apps(call) or ([] if texts else [""]):
         if not (services := [service for service in own if app in ("", owner_of(service))]):
             raise NotFound(f"app {app or caller_apps()[0]} has no services")
         names.update(service.spec.name for service in services)
-    return _with_candidates(view, names)
+    return _with_candidates(view, names) or NO_SERVICE
 
 
 def _with_candidates(view: View, names: set[str]) -> frozenset[str]:

@@ -17,6 +17,8 @@ DEFAULT_LIMIT, MAX_LIMIT = 200, 2000
 MAX_PATTERN_LENGTH = 1000
 MAX_PAGE_CHARACTERS = 256 << 10
 MAX_CONTEXT = 1000
+NO_SERVICE = frozenset({"."})
+"""As `LogSearch.services`, it selects nothing: no service's name has a dot."""
 _UNCUT_NAME = 40
 """The name of a canary or a one-off task starts with at least this much of its service's."""
 ARCHIVE_SECONDS = 7 * 24 * 3600
@@ -49,11 +51,13 @@ class OwnerSelection(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         apps: all tasks of these apps.
+        services: the tasks of these services, which their names alone must not select.
         readable_since: for a reader who is limited to apps, the Unix time at which each of
             them was created. Earlier tasks belong to an earlier app of that name.
     """
 
     apps: frozenset[str] = frozenset()
+    services: frozenset[str] = frozenset()
     readable_since: Mapping[str, int] | None = None
 
 
@@ -112,7 +116,8 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.owners is None:
             return False
         of_apps = (prefix for app in self.owners.apps for prefix in service_prefixes(app))
-        return service.startswith((*of_apps, *(name[:_UNCUT_NAME] for name in self.services)))
+        names = self.services | self.owners.services
+        return service.startswith((*of_apps, *(name[:_UNCUT_NAME] for name in names)))
 
     def selecting_app(self, name: str, owner: TaskOwner) -> str:
         """Return a task's app if `owners` selects the task, and otherwise an empty string."""
@@ -128,7 +133,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             owner.app not in since or owner.created_at < since[owner.app]
         ):
             return ""
-        is_named = not self.services.isdisjoint((service, origin))
+        is_named = not (self.services | self.owners.services).isdisjoint((service, origin))
         return owner.app if is_named or owner.app in self.owners.apps else ""
 
     def includes_task(self, name: str) -> bool:

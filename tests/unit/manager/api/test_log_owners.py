@@ -9,13 +9,14 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.access import app_views
-from manager.api.observability import log_search, selection
+from manager.api.observability import host_query, log_search, selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.model.api.routes.docker_routes import PING
 from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.changes import Update
-from shoal.model.logs.search import LogSearch
+from shoal.model.logs.search import LogPage, LogSearch
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState
 from tests.builders import make_service, make_spec
@@ -118,3 +119,59 @@ async def test_frozen_node_holds_up_nothing_once_it_is_down(tmp_path: Path) -> N
             await manager.write(Update(down))
         is_over.set()
     assert "Lines of w1 are missing: the node is down" in asking.result()["Warnings"]
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+async def test_end_of_a_page_does_not_reveal_matches_in_a_foreign_log(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool
+) -> None:
+    spec = replace(make_spec(), name="shop_web", labels={APP_LABEL: "shop"})
+    for module in (app_views, log_search, selection):
+        monkeypatch.setattr(module, "caller_apps", lambda: ("shop",))
+    async with (
+        manager_api(tmp_path) as (manager, client),
+        EngineServer(agent(tmp_path / "node", is_old=is_old)) as server,
+    ):
+        await manager.create(make_service("s" * 25, spec, created_at=BEGINNING))
+        manager.agents.sockets[WORKER] = tmp_path / "w1"
+        await server.serve_unix(tmp_path / "w1")
+        foreign = "/shoal/v1/logs?service=shop_eu_db&service=shop_unlabelled&limit=1"
+        matching = await client.get(f"{foreign}&search=shop")
+        assert matching == await client.get(f"{foreign}&search=absent")
+
+
+@pytest.mark.parametrize("is_frozen", [True, False])
+async def test_search_leaves_out_a_frozen_node_and_waits_for_a_busy_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_frozen: bool
+) -> None:
+    monkeypatch.setattr(host_query, "SILENT_SECONDS", 0.01, raising=False)
+    monkeypatch.setattr(host_query, "PING_SECONDS", 0.2 if is_frozen else 10, raising=False)
+    is_done, pings = asyncio.Event(), []
+
+    async def search(call: Call) -> web.StreamResponse:
+        stream = await call.stream("text/plain")
+        await is_done.wait()
+        await stream.json(LogPage())
+        return stream.response
+
+    async def ping(_: Call) -> web.StreamResponse:
+        pings.append(True)
+        if is_frozen:
+            await is_done.wait()
+        elif len(pings) == 3:
+            is_done.set()
+        return web.Response(text="OK")
+
+    router = Router()
+    router.bind(HOST_LOG_SEARCH, search)
+    router.bind(PING, ping)
+    async with manager_api(tmp_path) as (manager, client), EngineServer(router) as node:
+        manager.agents.sockets[WORKER] = tmp_path / "w1"
+        await node.serve_unix(tmp_path / "w1")
+        try:
+            async with asyncio.timeout(5):
+                page = await client.get("/shoal/v1/logs?whole=1")
+        finally:
+            is_done.set()
+    missing = [text for text in page["Warnings"] if "w1" in text]
+    assert missing == ["Lines of w1 are missing: the node does not respond"] * is_frozen
