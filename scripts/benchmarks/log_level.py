@@ -24,6 +24,11 @@ _FORMATS = {
     "plain_with_the_word": f"{_TIME} LEVEL [worker-3] batch NUMBER done, errors=0",
     "json_with_the_word": f'{{"time":"{_TIME}","level":"LEVEL","id":NUMBER,"error":null}}',
     "no_level_with_the_word": f"{_TIME} worker 3 has finished batch NUMBER with 0 errors",
+    "no_level_with_a_colon": "worker 3 has finished batch NUMBER, last error: none",
+    "no_level_with_a_class": f"{_TIME} will retry batch NUMBER after TimeoutError: no response",
+    "late_level_with_a_colon": "worker 3: LEVEL batch NUMBER done, last error: none",
+    "thread_with_capitals": "[worker-3] LEVEL batch NUMBER has left the state FATAL",
+    "json_with_a_value": '{"msg":"job NUMBER","status":"error","ms":50,"level":"LEVEL"}',
 }
 
 

@@ -1,7 +1,9 @@
 """Finds the level of a log line in JSON, logfmt or plain text. Pure."""
 
 import re
+from codecs import BOM_UTF8
 from collections.abc import Collection, Iterator, Sequence
+from string import ascii_uppercase
 
 import msgspec
 
@@ -36,63 +38,73 @@ EXCEPTION = (
     r"|(?:node:[\w/]+|(?:file:)?/\S+\.[cm]?[jt]s):\d+$"  # Node.js, before the failed statement
 )
 """The start of a line that reports an exception without stating a level."""
-_EXCEPTION_WORDS = (
-    *(b"exception", b"traceback", b"goroutine ", b"panic serving", b":in "),
-    *(b"node:", b"js:", b".ts:", b".mts:", b".cts:"),
+_EXCEPTION_START = (
+    rb"Traceback|  \+ Exception|Unhandled |goroutine |node:\S|(?:file:)?/[^ \n]*s:\d"
+    rb'|[^ "\n]*(?:Error|Exception|:in )|[\d/:. ]*+http: panic'
 )
-"""Each match of `EXCEPTION` has one of these in lower case, or has `err`."""
+"""A cheaper pattern, with which each match of `EXCEPTION` begins."""
 _LINE_START = re.compile(
     r"(?P<glog>[IWEF])\d{4} \d\d:"
     rf"|(?P<exception>{EXCEPTION})"
     rf"|(?:[^A-Za-z]|[TZ]|UTC|PHP)*(?P<word>(?i:{_WORDS}))(?: error)?(?::|\t)"
 )
 _TAG = re.compile(
-    rf"[\[<](?:\w*:)? ?((?i:{_WORDS})) *[\]>]"
-    rf"|(?<![^\s.:|\[(])({_WORDS.upper()})(?![^\s:|/!,\[\])])"
+    r"(?=[\[<A-Z])"  # fails fast at most characters
+    rf"(?:[\[<](?:\w*:)? ?((?i:{_WORDS})) *[\]>]"
+    rf"|(?<![^\s.:|\[(])({_WORDS.upper()})(?![^\s:|/!,\[\])]))"
 )
 
 
 TERMINAL_CODE = re.compile(r"\x1b\[[0-9;?]{0,64}[A-Za-z]")
 _TERMINAL_BYTES = re.compile(TERMINAL_CODE.pattern.encode())
 _QUIET_START = (
-    rb"(?:[\d :,.+/TZ\[\]-]{0,60}[ \[])?(?:INFO|DEBUG)[ \]]"
+    rb"(?:[\d :,.+/TZ\[\]-]{0,60}[ \[])?"
+    rb"(?:\[(?!(?:%s)\])[a-z\d_-]{1,40}\] )?(?:INFO|DEBUG)[ \]]"  # after a thread's name
     rb'|\{(?:"@?t\w*": ?[^,]*, ?)?"level": ?(?:"(?:info|INFO|debug|DEBUG)"|%s),'
     rb"|(?:t\w*=\S* )?level=(?:info|INFO|debug|DEBUG) "
 )
 """The usual starts of a line below `warn`. Words such as `errors=0` after it do not count."""
-_AS_LEVEL = (
-    rb'STEM(?:(?<==STEM)|(?<=="STEM)|(?:or)?[\r\n]'
-    rb'|[a-z]*(?:[:\t]|"(?!:)| *[\]>]| error:| [\[(]))'
-)
-"""Where a word that is not in capitals can state a level, unlike one in a sentence."""
+_BEFORE_TEXT = rb"\n[^a-su-y\n]*+(?:(?:utc|php)[^a-su-y\n]*+){0,4}"
+"""What may precede a level at the start of a line in lower case; `t` and `z` are a time's."""
+_AFTER_KEY = rb'(?:(?<=(?:el|me|ty|xt|vl|@l)":)|(?<=\s:))'
+"""The position after the colon of one of `_KEYS`."""
 _SAMPLED_LINES = 4
+_NO_CAPITALS = bytes(set(range(256)) - set(ascii_uppercase.encode()))
 
 
 class LevelScreen:
     """Rules out most lines below a level by searching a whole block for the level's words.
 
-    That costs a fraction of `level_of` for each line.
+    That costs a fraction of `level_of` for each line. A word counts only in a place where it
+    can state a level, because many other lines have it too.
     """
 
     def __init__(self, minimum: Level) -> None:
         rank = LEVELS.index(minimum)
-        wanted = LEVELS[rank:]
         self._is_useful = rank > LEVELS.index("info")
-        words = {word for level in wanted for word in _SPELLINGS.get(level, "").split()}
-        words.add("err")  # of `KeyError`, and of `fatal error`
-        stems = (word for word in words if not word.startswith(tuple(words - {word})))
-        self._stems = {
-            stem: re.compile(_AS_LEVEL.replace(b"STEM", stem))
-            for stem in map(str.encode, stems)
+        wanted = LEVELS[rank:]
+        words = {
+            word.encode() for level in wanted for word in _SPELLINGS.get(level, "").split()
         }
-        letters = "".join(letter for letter, level in _GLOG.items() if level in wanted)
+        stems = b"|".join(word for word in words if not word.startswith(tuple(words - {word})))
         # 30 is pino's info, but Python's warning.
         numbers = b"[123]0" if rank > LEVELS.index("warn") else b"[12]0"
-        self._is_quiet = re.compile(_QUIET_START % numbers).match
-        self._patterns = (
-            re.compile(rb"\n(?:\xef\xbb\xbf)?[%s]\d{4} " % letters.lower().encode()),
-            re.compile(rb':\s*"?[%d-6]0"?\s*[,}]' % rank),
-        )
+        self._is_quiet = re.compile(_QUIET_START % (_WORDS.encode(), numbers)).match
+        letters = "".join(letter for letter, level in _GLOG.items() if level in wanted).encode()
+        self._start = re.compile(rb"\n(?:[%s]\d{4} |%s)" % (letters, _EXCEPTION_START))
+        self._capitals = {
+            word: re.compile(word + rb'(?![\w="])') for word in map(bytes.upper, words)
+        }
+        in_brackets = rb"(?:[\w\x80-\xff]*+:)? ?(?:%s)[a-z]* *[\]>]" % stems
+        in_lower_case = {
+            b"\n": rb"%s(?:%s)" % (_BEFORE_TEXT, stems),
+            b"[": rb"\[" + in_brackets,
+            b"<": b"<" + in_brackets,
+            b"=": rb'=(?<=l=)"?(?:%s)' % stems,
+            b"{": rb':%s\s*"?(?:[%d-6]0|%s)' % (_AFTER_KEY, rank, stems),
+        }
+        self._in_lower_case = {key: re.compile(text) for key, text in in_lower_case.items()}
+        """Each pattern under a character without which a block cannot match it."""
 
     def candidates(self, lines: Sequence[bytes]) -> Collection[int]:
         """Return the indexes of the lines that may have the level, or a more severe one."""
@@ -108,28 +120,25 @@ class LevelScreen:
         block = b"\n" + b"".join(lines)
         if block.count(b"\n") != len(lines) + 1:  # a line without its end
             return range(len(lines))
+        block = block.replace(b"\n" + BOM_UTF8, b"\n")
         block = _TERMINAL_BYTES.sub(b"", block) if b"\x1b" in block else block
-        lower, patterns, hits = block.lower(), list(self._patterns), list[int]()
-        for word in _EXCEPTION_WORDS:
-            hits += _first_in_each_line(word, lower)
-        for stem, pattern in self._stems.items():
-            if stem in lower:
-                patterns.append(pattern)
-                hits += _first_in_each_line(stem.upper(), block)
-        hits += (found.start() + 1 for pattern in patterns for found in pattern.finditer(lower))
         indexes, index, counted = set(), -1, 0
-        for at in sorted(hits):
+        for at in sorted(match.start() + 1 for match in self._matches(block)):
             index += block.count(b"\n", counted, at)
             indexes.add(index)
             counted = at
         return indexes
 
-
-def _first_in_each_line(word: bytes, block: bytes) -> Iterator[int]:
-    at = block.find(word)
-    while at >= 0:
-        yield at
-        at = block.find(word, block.index(b"\n", at))
+    def _matches(self, block: bytes) -> Iterator[re.Match[bytes]]:
+        """Yield matches that begin in a candidate, or with the line break before it."""
+        yield from self._start.finditer(block)
+        capitals, lower = block.translate(None, _NO_CAPITALS), block.lower()
+        for word, pattern in self._capitals.items():
+            if word in capitals:
+                yield from pattern.finditer(block)
+        for character, pattern in self._in_lower_case.items():
+            if character in block:
+                yield from pattern.finditer(lower)
 
 
 def level_of(text: str) -> Level:

@@ -85,8 +85,22 @@ class Parser(argparse.ArgumentParser):
             command = self
             for word in words:
                 command = command._by_any_name.get(word, command)
-            command._reject(unknown)
+            command._add_later_names(arguments, unknown)
         return arguments
+
+    def _add_later_names(self, arguments: argparse.Namespace, words: list[str]) -> None:
+        """Continue a list of names after an option, as in `web -f db`; refuse other words."""
+        last = next(reversed(self._get_positional_actions()), None)
+        if last is None or last.nargs not in ("*", "+"):
+            self._reject(words)
+        if options := [word for word in words if word.startswith("-")]:
+            self._reject(options)
+        earlier = getattr(arguments, last.dest)
+        try:
+            later = self._get_values(last, words)
+        except argparse.ArgumentError as error:
+            self.error(str(error))
+        setattr(arguments, last.dest, later if earlier is last.default else [*earlier, *later])
 
     def check_option(self, word: str) -> None:
         """Refuse an option that it lacks, whose value would be taken for a subcommand."""

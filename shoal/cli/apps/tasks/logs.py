@@ -3,7 +3,8 @@
 import argparse
 import sys
 from collections.abc import Sequence
-from datetime import UTC
+from contextlib import suppress
+from datetime import UTC, datetime
 
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.targets import service_spec, target_name
@@ -15,6 +16,7 @@ from shoal.cli.client.version_check import require_release
 from shoal.cli.tables import add_json_argument
 from shoal.cli.times import bound_for_query, parse_bound
 from shoal.common.clock import SystemClock
+from shoal.common.engine_http.timestamps import from_nanoseconds
 from shoal.model.api.missing_answers import LINES
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.logs.search import LEVELS, MAX_CONTEXT
@@ -102,9 +104,8 @@ def run(arguments: argparse.Namespace) -> int:
 def _read_times(arguments: argparse.Namespace) -> None:
     """Set `after` and `before`, as the search takes them."""
     now = SystemClock().now()
-    # COMPAT(input 0.6): Here a date without a zone is in UTC, as the timestamps of lines are.
     since, until = (
-        parse_bound(text, flag, now, UTC) if text not in ("", "0") else None
+        _read_time(text, flag, now) if text not in ("", "0") else None
         for flag, text in (("--since", arguments.since), ("--until", arguments.until))
     )
     if until is not None and arguments.follow:
@@ -114,6 +115,22 @@ def _read_times(arguments: argparse.Namespace) -> None:
     # The search excludes a line at exactly `after`.
     arguments.after = bound_for_query(arguments.since, max(since or 0, 1) - 1)
     arguments.before = "" if until is None else bound_for_query(arguments.until, until)
+
+
+def _read_time(text: str, flag: str, now: datetime) -> int:
+    """Say so if a date does not mean local time, as `14:30` and `yesterday` do."""
+    # COMPAT(input 0.6): Here a date without a zone is in UTC, as the timestamps of lines are.
+    bound = parse_bound(text, flag, now, UTC)
+    with suppress(InvalidArgument, ValueError, OverflowError):  # outside of the calendar
+        if bound != parse_bound(text, flag, now):
+            local = from_nanoseconds(bound).astimezone()
+            print(
+                f"shoal: {flag}: a date without a zone is in UTC, so this is"
+                f" {local:%Y-%m-%d %H:%M %Z} in local time. To choose a zone, add one such as"
+                f" {local:%z} or UTC",
+                file=sys.stderr,
+            )
+    return bound
 
 
 async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:

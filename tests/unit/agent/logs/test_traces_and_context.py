@@ -150,20 +150,46 @@ def test_screen_passes_each_line_that_has_the_level(minimum: str) -> None:
                 "{}: x",
                 "<{} >",
                 "x {} y",
+                "2026-01-02T10:00:00Z {}: x",
+                "[02-01-2026 10:00:00 UTC] PHP {} error: x",
+                "\ufeff{}: x",
+                "x [core:{}] y",
+                "x app.{}: y",
+                "10:00:00 [{}] INFO y",
+                ' {{"a":1, "Severity_Text" :  "{}"}}',
+                '{{"log":{{"level": "{}"}}}}',
+                '{{"levelname":"{}"}}',
             )
             for spelling in ("warning", "erro", "dpanic", "critical", "alert", "emergency")
             for word in (spelling, spelling.upper(), spelling.title())
         ),
         *("KeyError", "fatal error: x", "Severe\tx", "TypeError [ERR_X]: x"),
+        *("a.Größe$Error: x", "A::BError (x):", "\ufeffKeyError", "file:///a.mjs:1"),
         *("node:events:497", "/a/b.ts:1", "2026/01/02 10:00:00 http: panic serving x"),
     ]
     lines = [f"{start}{text}\r\n".encode() for text in samples for start in ("", "\x1b[1m")]
     passed = LevelScreen(minimum).candidates(lines)
     unsampled = LevelScreen(minimum).candidates([b"x\n"] * 9 + lines)
     for index in range(len(lines)):
-        if LEVELS.index(level_of(samples[index // 2])) >= LEVELS.index(minimum):
+        level = level_of(samples[index // 2].removeprefix("\ufeff"))
+        if LEVELS.index(level) >= LEVELS.index(minimum):
             assert index in passed, lines[index]
             assert index + 9 in unsampled, lines[index]
+            assert LevelScreen(minimum).candidates([lines[index]]), lines[index]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "worker 3 has finished its batch, last error: none",
+        "2026-01-02 10:00:00 will retry after TimeoutError: no response",
+        "node: w1 has loaded /app.js: no exception, 0 FAILED, ERRORS=0",
+        'msg="job ended" status=failed result="error"',
+        '{"msg":"job ended","status":"error","ms":50,"level":"info"}',
+    ],
+)
+def test_screen_rules_out_words_where_they_state_no_level(text: str) -> None:
+    assert not LevelScreen("warn").candidates([f"{text}\n".encode()])
 
 
 @pytest.mark.parametrize("after", ["0", ""])
