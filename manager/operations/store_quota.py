@@ -31,7 +31,7 @@ from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.cluster_backups import LastBackup
 from shoal.model.defaults import Mode, job_size, mode_of
-from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
+from shoal.model.errors import NO_ROOM_CODE, ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.problems.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
@@ -129,7 +129,8 @@ class StoreQuota:
             if usage.has_room(self._pending):
                 return
             if monotonic() > freed_by and not usage.defragmentation_due:
-                raise ResourceExhausted(_refusal(growth, usage, self._memory))
+                refusal = ResourceExhausted(_refusal(growth, usage, self._memory))
+                raise refusal.with_code(NO_ROOM_CODE)
             if monotonic() > give_up:
                 raise Unavailable(MAKING_ROOM, retry_after=ROOM_SECONDS)
 

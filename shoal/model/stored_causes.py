@@ -13,6 +13,8 @@ from functools import cache, lru_cache
 from msgspec import Struct
 from typing_extensions import override
 
+from shoal.model.states import TaskState
+
 
 class Why(Enum):
     """The kinds of causes, with their texts. The first row that fits a whole text is its kind.
@@ -37,6 +39,7 @@ class Why(Enum):
     STOPPED_DAMAGED = "dockerexec: unhealthy container; {detail}"
     POST_START_FAILED = "post_start hook {detail}"
     PRE_STOP_FAILED = "pre_stop hook {detail}"
+    NO_IMAGE_FOR_NOW = "No such image: temporary error with {subject}: {detail}"
     NO_IMAGE_BECAUSE = "No such image: {subject}: {detail}"
     NO_IMAGE = "No such image: {subject}"
     BAD_SECRET = "secret {subject}: {detail}"  # noqa: S105 - no password
@@ -101,6 +104,9 @@ class Why(Enum):
     UNTIL_TAKE_OVER = "paused until `shoal cluster take-over`"
     NO_NODE = "no active node matches its placement constraints"
     NO_PROGRESS = "no progress for {subject} s: {inner}"
+    STILL_IN_STATE = "its task is still {subject}"
+    TEMPORARY = "temporary error: {detail}"  # of Shoal, a host or a server
+    DEPLOY_STOPPED = "the deploy of {subject} has stopped: {inner}"
     # A node's message during its grace period.
     NO_RESPONSE = "its host does not respond"
     MASS_SILENCE = (
@@ -136,7 +142,7 @@ class Why(Enum):
 EXITS = (Why.EXITED, Why.EXITED_BECAUSE, Why.INTERRUPTED)
 ENDS_BY_HOST = (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME, Why.EXIT_CODE_LOST)
 HEALTH_FAILURES = (Why.UNHEALTHY, Why.STOPPED_UNHEALTHY)
-MISSING_IMAGES = (Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
+MISSING_IMAGES = (Why.NO_IMAGE_FOR_NOW, Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
 CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS, Why.NO_SIDECAR_YET)
 COPIES = (Why.IS_COPY, Why.MAY_BE_COPY)
 NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
@@ -190,6 +196,14 @@ def ended_with_host(error: str) -> bool:
     """Whether a task with this error failed only because its host, or a volume, went away."""
     cause = parse_cause(error)
     return cause.kind in EXITS and cause.find(*ENDS_BY_HOST) is not None
+
+
+def is_temporary_failure(text: str) -> bool:
+    """Whether a rollout's summary or failure blames a host or a server, and not its release."""
+    cause = parse_cause(text)
+    state = cause.find(Why.STILL_IN_STATE)
+    is_pulling = state is not None and state.subject == TaskState.PREPARING.api_name
+    return is_pulling or cause.find(Why.TEMPORARY, Why.NO_IMAGE_FOR_NOW) is not None
 
 
 _MAX_DEPTH = 8

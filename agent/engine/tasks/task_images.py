@@ -14,7 +14,7 @@ from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate
-from shoal.model.errors import ClusterError, NotFound, PermissionDenied
+from shoal.model.errors import ClusterError, NotFound, PermissionDenied, is_temporary
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.stack_labels import APP_LABEL
@@ -131,7 +131,8 @@ class TaskImages:
         except PermissionDenied as error:
             raise RuntimeFailure(str(error)) from error
         except ClusterError as error:
-            reason = refusal or Why.NO_IMAGE_BECAUSE(name, str(error))
+            why = Why.NO_IMAGE_FOR_NOW if is_temporary(error) else Why.NO_IMAGE_BECAUSE
+            reason = refusal or why(name, str(error))
             raise RuntimeFailure(str(reason)) from error
 
 

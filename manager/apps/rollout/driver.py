@@ -16,6 +16,7 @@ from manager.apps.rollout.record_writer import RecordWriter
 from manager.apps.rollout.reporting.data_results import with_way_back
 from manager.apps.rollout.reporting.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollout.reporting.results import result_of, stopped
+from manager.apps.rollout.reporting.wording import stored_error
 from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.stored_steps import load, with_states
@@ -70,7 +71,7 @@ class Driver:
                 async with alongside(self._urls.find()):
                     await self._drive()
             except ClusterError as error:
-                await self._stop(str(error))
+                await self._stop(stored_error(error))
             except Exception:  # noqa: BLE001 - a retry would fail alike, while the client waits
                 _log.exception("rollout failed", app=self._rollout.app)
                 await self._stop("an internal error occurred: see the leader's log")

@@ -19,6 +19,7 @@ from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.canary.standing import canary_of, standing_of
 from manager.apps.rollout.old_service import has_replaced_old_service, may_go_back
 from manager.apps.rollout.reporting.failures import failed_state, is_job_given_up
+from manager.apps.rollout.reporting.wording import stored_error
 from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.services.alarm import Alarm
 from manager.apps.services.service_specs import with_force_update
@@ -176,11 +177,11 @@ class ServiceDecider:
             if effect is Effect.BEGIN_CANARY and isinstance(error, _CANARY_OBSTACLES):
                 self._canary_obstacle = plain_sentence(error)
             elif error is not None and self.phase is Phase.WAITING:
-                self.refusal = plain_sentence(error)
+                self.refusal = stored_error(error)
                 self.timers = replace(self.timers, since=None, watch=None)
                 self.show("Waiting", self.refusal)
             elif error is not None and not self.is_done:
-                self.fail(Trouble(plain_sentence(error)))
+                self.fail(Trouble(stored_error(error)))
         self._follow_conversion()
 
     def _is_written(self) -> bool:

@@ -20,6 +20,7 @@ from shoal.model.git.jobs import Deployed, Failed, GitResult, Unconfirmed, Untou
 from shoal.model.git.sources import GitBranch
 from shoal.model.ids import IdSource
 from shoal.model.rollouts import AppRollout, RolloutResult
+from shoal.model.stored_causes import is_temporary_failure
 
 _NAMED = 3
 
@@ -38,6 +39,8 @@ def advanced(
     """Return the branch after what has happened to its attempt."""
     if branch.state not in UNFINISHED:
         return branch
+    if branch.state == BranchState.RETRYING and own_rollout(view, branch) is not None:
+        return queued(branch, ids.new()) if obstacle(view, branch) else branch
     if job is not None and job.commit is not None:
         branch = replace(branch, commit=replace(job.commit, id=branch.commit.id))
     if job is not None and job.inputs:
@@ -101,9 +104,15 @@ def _was_stopped_during(view: View, newest: AppRollout, own: AppRollout | None) 
 
 def _as_result(result: RolloutResult, rollout: AppRollout | None) -> GitResult:
     if not result.succeeded:
-        failures = (step.now.failure for step in rollout.services.values()) if rollout else ()
-        reasons = (f"{failure.service}: {failure.message}" for failure in failures if failure)
-        return Failed(message=". ".join((result.summary, *islice(reasons, _NAMED))))
+        steps = rollout.services.values() if rollout else ()
+        failures = [step.now.failure for step in steps if step.now.failure]
+        reasons = (f"{failure.service}: {failure.message}" for failure in failures)
+        causes = [failure.message for failure in failures] or [result.summary]
+        return Failed(
+            message=". ".join((result.summary, *islice(reasons, _NAMED))),
+            # A retry must not undo the request that has replaced the rollout.
+            is_temporary=rollout is not None and all(map(is_temporary_failure, causes)),
+        )
     return Deployed(changed=rollout is None or rollout.changed, summary=result.summary)
 
 

@@ -24,7 +24,12 @@ from manager.automation.git.branches import (
 from manager.automation.git.review_places import ReviewPlaces, expiring
 from manager.automation.git.urls import url_hint
 from manager.automation.review_apps.claims import ending
-from manager.orchestration.services.refresh_schedules import AT_ONCE, refresh_due, retry_due
+from manager.orchestration.services.refresh_schedules import (
+    AT_ONCE,
+    LONGEST_RETRY,
+    refresh_due,
+    retry_due,
+)
 from manager.state.keyed_changes import insert
 from manager.state.pauses import why_paused
 from manager.state.view import View
@@ -42,6 +47,8 @@ from shoal.model.rollouts import AppRollout
 
 _NAMED = 5
 _RECHECK = timedelta(seconds=1)
+_LONGEST_REDEPLOY = timedelta(hours=4)
+"""The longest pause after a failed rollout. Each one starts tasks, and may take a backup."""
 
 
 def decide(
@@ -184,7 +191,8 @@ def _due(view: View, source: GitSource, branch: GitBranch, now: datetime) -> dat
     if branch.state == BranchState.QUEUED:
         return now + _RECHECK if may_be_starting(view, branch, now) else now
     if branch.state == BranchState.RETRYING:
-        return retry_due(branch.ended, branch.failures, now)
+        longest = _LONGEST_REDEPLOY if branch.begun else LONGEST_RETRY
+        return retry_due(branch.ended, branch.failures, now, longest)
     if branch.is_review or not (source.refresh and branch.deployed):
         return None
     times = (branch.started or branch.created_at, source.updated_at)
@@ -204,6 +212,8 @@ def _starts(view: View, due: list[GitBranch], now: datetime, ids: IdSource) -> I
         if branch.state not in UNFINISHED:
             # The problem of a failed refresh lasts until one succeeds.
             attempt = replace(branch, attempt=ids.new(), begun=0, is_refresh=True, confirmed=())
+        elif branch.begun:  # the same ID would only follow the rollout that has failed
+            attempt = replace(branch, attempt=ids.new(), begun=0)
         started = replace(
             attempt, state=BranchState.DEPLOYING, started=now, ended=None, updated_at=now
         )

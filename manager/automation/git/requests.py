@@ -285,7 +285,7 @@ class SourceRequests:
             return Group(()), None
         accepted = [r for r in waiting_risks(view, branch) if r.is_among(request.confirmed)]
         confirmed = tuple(risk.confirmation for risk in accepted)
-        is_retrying = branch.state == BranchState.RETRYING
+        is_retrying = branch.state == BranchState.RETRYING and not branch.begun
         again = replace(
             queued(branch, branch.attempt if is_retrying else self._operations.ids.new()),
             is_refresh=branch.is_refresh and not is_replaced,

@@ -54,9 +54,11 @@ def refresh_due(schedule: str, times: Iterable[datetime], now: datetime) -> date
     return next_run(schedule, since) if since else now
 
 
-def retry_due(ended: datetime | None, failures: int, now: datetime) -> datetime:
-    """Return when to repeat an attempt that could not begin."""
+def retry_due(
+    ended: datetime | None, failures: int, now: datetime, longest: timedelta = LONGEST_RETRY
+) -> datetime:
+    """Return when to repeat an attempt that could not begin, or has met a temporary error."""
     if ended and is_in_future(ended, now):
         return now
     delay: timedelta = FIRST_RETRY * (1 << min(failures - 1, 10))
-    return (ended or now) + min(delay, LONGEST_RETRY)
+    return (ended or now) + min(delay, longest)

@@ -193,4 +193,4 @@ def trouble_of(task: Task) -> str:
     if cause.kind in (Why.EXITED, Why.EXITED_BECAUSE):
         more = f": {cause.inner}" if cause.inner else cause.detail
         return f"exited with status {cause.subject}{more}"
-    return task.status.err or f"its task is still {task.status.state.api_name}"
+    return task.status.err or Why.STILL_IN_STATE(task.status.state.api_name).text

@@ -63,7 +63,8 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         app: the app that it deploys: `source`, or one of its review apps.
         state: a `BranchState`.
-        attempt: the `RequestId` of its deploy. It stays over temporary failures.
+        attempt: the `RequestId` of its deploy. It stays over temporary failures before its
+            rollout.
         is_refresh: the attempt pulls the newest images for a commit that runs.
         confirmed: the risks that an admin has accepted for this commit, by ID or message.
         begun: the version that the attempt's rollout deploys; 0 until that is stored.

@@ -11,14 +11,15 @@ from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
-from shoal.model.stored_causes import Why
+from shoal.model.stored_causes import Why, parse_cause
 
 _NAMED = 5
 
 
 def stopped(app: str, reason: str) -> RolloutResult:
     """Return the result of a rollout that could not go on."""
-    return RolloutResult(succeeded=False, summary=f"the deploy of {app} has stopped: {reason}")
+    summary = Why.DEPLOY_STOPPED(app, inner=parse_cause(reason)).text
+    return RolloutResult(succeeded=False, summary=summary)
 
 
 def result_of(view: View, rollout: AppRollout, version: AppVersion) -> RolloutResult:

@@ -6,8 +6,11 @@ from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.api.apps.deploys import Progress, ServiceFailure
 from shoal.model.defaults import has_health_check, job_schedule
+from shoal.model.errors import ClusterError, is_temporary
 from shoal.model.objects import Service
 from shoal.model.rollouts import Phase, Trouble
+from shoal.model.stored_causes import Why
+from shoal.model.validate.spec_errors import plain_sentence
 
 
 def failure_of(name: str, trouble: Trouble, outcome: str) -> ServiceFailure:
@@ -19,6 +22,12 @@ def failure_of(name: str, trouble: Trouble, outcome: str) -> ServiceFailure:
         node=trouble.node,
         outcome=outcome,
     )
+
+
+def stored_error(error: ClusterError) -> str:
+    """Return an error as a rollout stores it, for `is_temporary_failure`."""
+    sentence = plain_sentence(error)
+    return Why.TEMPORARY(detail=sentence).text if is_temporary(error) else sentence
 
 
 def progress_of(name: str, phase: Phase, state: str, detail: str) -> Progress:

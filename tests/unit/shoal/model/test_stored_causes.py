@@ -166,6 +166,13 @@ RELEASED = {
     "no progress for 60 s: no suitable node (1 of 1: not enough memory)": Why.NO_PROGRESS(
         "60", inner=NO_MEMORY
     ),
+    "No such image: temporary error with web:1: no response": Why.NO_IMAGE_FOR_NOW(
+        "web:1", "no response"
+    ),
+    "its task is still preparing": Why.STILL_IN_STATE("preparing"),
+    "the deploy of shop has stopped: temporary error: no room": Why.DEPLOY_STOPPED(
+        "shop", inner=Why.TEMPORARY(detail="no room")
+    ),
     "its host does not respond": Why.NO_RESPONSE(),
     "most nodes lost their sessions at once, so the managers may be cut off; its tasks": (
         Why.MASS_SILENCE(detail="its tasks")

@@ -20,10 +20,11 @@ from agent.images.progress import EXTRACTING, PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.container import ContainerCreate, HostConfig, Mount
-from shoal.model.errors import ClusterError, NotFound, PermissionDenied
+from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.stored_causes import Why, parse_cause
 
 TASK = AssignedTask(id=TaskID("t"), service_id=ServiceID("s"), service_name="web", name="web.1")
 FILES = f"shoal.invalid/files:{'a' * 64}@sha256:{'b' * 64}"
@@ -180,3 +181,11 @@ async def test_only_task_of_app_pulls_images_that_are_deleted_later(labels) -> N
     task_images = TaskImages(images, replace(TASK, labels=labels), lambda: None)
     await task_images.fetch(ContainerCreate(image="x", host_config=host))
     assert images.for_app == {"x": bool(labels), "y": bool(labels)}
+
+
+async def test_task_error_says_that_a_failed_pull_may_succeed_later() -> None:
+    images = Images()
+    images.pull_error = Unavailable("the registry does not respond")
+    with pytest.raises(RuntimeFailure) as raised:
+        await prepare(images)
+    assert parse_cause(str(raised.value)) == Why.NO_IMAGE_FOR_NOW("x", str(images.pull_error))
