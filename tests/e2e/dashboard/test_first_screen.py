@@ -1,7 +1,9 @@
 """The overview page, and checks of all views: phones, HTML in names, manager failures."""
 
+import os
 import re
 import shlex
+import signal
 from collections.abc import Callable, Iterator
 from urllib.parse import quote
 
@@ -114,6 +116,25 @@ def await_all_nodes_ready(cluster: Cluster) -> None:
         lambda answers: all(sorted(answer.split()) == expected for answer in answers),
         120,
     )
+
+
+@pytest.mark.release
+def test_banner_names_a_hung_etcd_while_the_others_have_a_quorum(
+    cluster: Cluster, open_dashboard: Callable[..., Dashboard]
+) -> None:
+    manager = next(name for name in MANAGERS if name != cluster.leader("m1"))
+    page, etcd = open_dashboard(sign_in_link(cluster, manager)), cluster.pids(manager)["etcd"]
+    page.await_state()
+    os.kill(etcd, signal.SIGSTOP)
+    try:
+        banner = f"The etcd of manager {manager} does not answer. Showing the last known state"
+        expect(page.main).to_contain_text(banner)
+        expect(page.main).to_contain_text("Other managers:")
+        expect(page.main).not_to_contain_text("No quorum")
+    finally:
+        os.kill(etcd, signal.SIGCONT)
+    expect(page.main).not_to_contain_text("last known state")
+    await_all_nodes_ready(cluster)
 
 
 @pytest.fixture

@@ -6,33 +6,50 @@ import { Notice } from "@/ui";
 
 /** Warns on every view that the data may be out of date, and explains why. */
 export function StaleNotice() {
-  const { cluster, broken, nodes } = useLive();
-  useStore(place); // re-render, so that the links point to the current view
+  const { cluster, broken, problems } = useLive();
   if (broken) {
-    const others = nodes.filter((node) => node.Role === "manager" && node.ID !== cluster?.Manager);
     return (
       <Notice tone="bad">
         <strong>Not connected.</strong> {broken.reason.replace(/\.?$/, ".")}{" "}
         {cluster && `Showing the last known state, from ${dateAndTime(cluster.KnownAt ?? broken.since)}.`}{" "}
         Reconnecting…
-        {others.length > 0 && (
-          <div class="row">
-            Other managers:{" "}
-            {others.map((node) => (
-              <a href={urlOn(node.Address)}>{node.Name}</a>
-            ))}
-          </div>
-        )}
+        <OtherManagers />
       </Notice>
     );
   }
   if (!cluster || cluster.Quorum) return null;
+  const ownStore = problems.find(({ ID, Kind }) => ID === "quorum" && Kind === "quorum-at-risk");
+  if (ownStore) {
+    return (
+      <Notice tone="warn">
+        <strong>{ownStore.Title}.</strong> Showing the last known state
+        {cluster.KnownAt && `, from ${dateAndTime(cluster.KnownAt)}`}. The cluster works: use another manager.
+        <OtherManagers />
+      </Notice>
+    );
+  }
   return (
     <Notice tone="warn">
       <strong>No quorum.</strong> Showing the last known state
       {cluster.KnownAt && `, from ${dateAndTime(cluster.KnownAt)}`}. Containers keep running, but you cannot
       make changes.
     </Notice>
+  );
+}
+
+/** Links to the current view on the other managers. */
+function OtherManagers() {
+  const { cluster, nodes } = useLive();
+  useStore(place); // re-render, so that the links point to the current view
+  const others = nodes.filter((node) => node.Role === "manager" && node.ID !== cluster?.Manager);
+  if (others.length === 0) return null;
+  return (
+    <div class="row">
+      Other managers:{" "}
+      {others.map((node) => (
+        <a href={urlOn(node.Address)}>{node.Name}</a>
+      ))}
+    </div>
   );
 }
 
