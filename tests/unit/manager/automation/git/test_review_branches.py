@@ -62,7 +62,7 @@ async def test_review_app_ends_only_with_a_successful_listing(cluster: GitCluste
     cluster.elect()
     assert await states(cluster, 1000) == {"a": "deployed"}
     cluster.git.failure = None
-    assert await states(cluster) == {}
+    assert await states(cluster, 300) == {}  # the polls have slowed down
     assert not lasting(cluster)
     assert [len(cluster.memory.all_keyed(kind)) for kind in (GitBranch, GitLog)] == [1, 1]
 
