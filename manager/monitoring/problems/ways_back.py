@@ -134,7 +134,9 @@ def _release(view: View, app: str) -> _Release | None:
 def _is_cause(view: View, release: _Release, problem: Problem, now: datetime) -> bool:
     history, changed = release.history, release.changed
     if problem.id.startswith(_OF_WHOLE_APP):
-        return release.new.state is not VersionState.DEPLOYED
+        # An edit that has ended a deploy is deployed itself, and still leaves services behind.
+        is_behind = problem.id.startswith(PARTLY_UPDATED) and history.lag(history.live).behind
+        return bool(is_behind) or release.new.state is not VersionState.DEPLOYED
     if not _began_with(release, problem.since or now):
         return False
     own = [name for name in problem.services if name in history.live]
