@@ -28,6 +28,8 @@ ENTRIES = {entry.route: entry for entry in (*HOST, *CLUSTER)}
 RESOLVING = (shoal_routes.DOMAIN_LIST,)  # they would ask a name server of this machine
 UNCONFIGURED = (
     shoal_routes.APP_BACKUP_LIST,
+    shoal_routes.APP_BACKUP_FILES,
+    shoal_routes.APP_BACKUP_ARCHIVE,
     git_routes.SOURCE_STATUS,
     git_routes.SOURCE_LOG,
     git_routes.GRANT_LIST,

@@ -78,6 +78,11 @@ def world(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
             f"--constraint=node.labels.a=={CONTENT}",
             "busybox",
         )
+        cluster.docker(
+            *("m1", "service", "create", "-d", f"--name={VICTIM}_report", "--no-resolve-image"),
+            *("--mode=replicated-job", f"--label={LABEL}={VICTIM}"),
+            *(f"--constraint=node.labels.a=={CONTENT}", "busybox"),
+        )
         silence = {"Match": f"{VICTIM}_web", "Duration": "1h", "Comment": CONTENT}
         assert other.send("POST", shoal_routes.SILENCE_ADD.path(), silence).status == 200
         project = write_project(root / OWN, "own", "owntext")
@@ -412,6 +417,7 @@ def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None
         *(docker_routes.DISTRIBUTION_INSPECT, shoal_routes.CHARTS, shoal_routes.SERVICE_RISKS),
         *(shoal_routes.INGRESS_STATUS, shoal_routes.CERTIFICATE_LIST),  # the ingress is off
         shoal_routes.REPLICATED_VOLUME_LIST,  # none exists here; a unit test has its filter
+        shoal_routes.RUNNING_COPIES,  # likewise
         *(git_routes.SOURCE_LIST, git_routes.REVIEW_LIST),  # nor do these
     }
     with_execs(world)
