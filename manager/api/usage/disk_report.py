@@ -11,8 +11,8 @@ from msgspec.structs import replace
 
 from manager.access.ownership import kept_specs
 from manager.api.usage import freeable
-from manager.apps.volumes.external_volumes import named_volumes
 from manager.backup.volumes.coverage import all_volumes
+from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.state.view import View
 from manager.volumes.replication.status import volume_statuses
@@ -38,6 +38,11 @@ from shoal.model.objects import Node
 from shoal.model.replication.records import ReplicatedVolume
 
 _KINDS = ("volumes", "images", "builds", "containers", "logs")
+_MEASURED_BACKUPS = (
+    "The sizes of backups are those of the apps' volumes at their last check, which runs at"
+    " most once a day."
+)
+_OTHER_BACKUPS = "Backups of the cluster, of images and of removed apps are not counted."
 
 
 class _Part(NamedTuple):
@@ -57,6 +62,7 @@ class _Owners:
     """Knows the apps of images, services and volumes, and which volumes are needed."""
 
     def __init__(self, view: View) -> None:
+        self._view = view
         self._images = defaultdict[str, set[str]](set)
         self._services: dict[str, str] = {}
         for spec in kept_specs(view):
@@ -64,12 +70,8 @@ class _Owners:
                 self._services[spec.name] = app
                 for name in image_names(spec):
                     self._images[name.rpartition("@")[2].removesuffix(":latest")].add(app)
-        self._mounted: dict[str, str] = {}
         for service in view.services():
             self._services[service.spec.name] = app_of(service.spec.labels)
-            self._mounted |= dict.fromkeys(
-                named_volumes(service.spec), app_of(service.spec.labels)
-            )
         self._outdated = outdated_copies(view)
         self._replicated = {v.record.uid: v.name for v in view.all_keyed(ReplicatedVolume)}
         self._replicated_apps = {status.name: status.app for status in volume_statuses(view)}
@@ -81,11 +83,11 @@ class _Owners:
             name = self._replicated.get(name, name)
             app = self._replicated_apps.get(name, "")
         elif state == usage.PARTIAL:
-            app = self._mounted.get(name, "")
+            app = next(iter(self._apps_mounting(name)), "")
         elif (node.id, name) in self._outdated:
             state = usage.OUTDATED
-        elif state == usage.UNUSED and name in self._mounted:
-            state = usage.IN_USE
+        elif state == usage.UNUSED and (mounting := self._apps_mounting(name)):
+            state, app = usage.IN_USE, app or mounting[0]
         is_removable = volume.is_removable and state != usage.IN_USE
         return replace(
             volume, name=name, app=app, node=node.name, state=state, is_removable=is_removable
@@ -104,6 +106,9 @@ class _Owners:
             holders = {app for place in layers.images for app in apps[place] if app}
             yield _Part("images", holders, Size(bytes=layers.bytes))
         yield _Part("builds", [], host.builds)
+
+    def _apps_mounting(self, volume: str) -> list[str]:
+        return [app_of(service.spec.labels) for service in services_using(self._view, volume)]
 
     def _apps_of(self, names: Iterable[str]) -> set[str]:
         keys = (name.removesuffix(":latest") for name in names)
@@ -143,6 +148,7 @@ def disk_report(
         nodes=_largest_first(nodes),
         volumes=tuple(sorted(volumes, key=lambda v: (-(v.size.bytes or 0), v.name, v.node))),
         backups=tuple(sorted(backups, key=lambda b: (-(b.size.bytes or 0), b.volume))),
+        about_backups=_MEASURED_BACKUPS if apps else f"{_MEASURED_BACKUPS} {_OTHER_BACKUPS}",
         freeable=tuple(sorted(steps, key=lambda step: -(step.size.bytes or 0))),
         missing=missing,
         is_measuring=any(host.is_measuring for _, host in answers)

@@ -51,8 +51,7 @@ def _print(report: DiskReport, limit: int | None) -> None:
         print()
         _print_volumes(report.volumes, limit)
     _print_freeable(report.freeable, limit)
-    if report.backups:
-        print("\nBackups are measured when they are checked, at most once a day.")
+    print(f"\n{printable(report.about_backups)}")
     if report.is_measuring:
         print("\nSome sizes are still being measured. Run `shoal df` again to see them.")
 

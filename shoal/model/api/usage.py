@@ -213,12 +213,16 @@ class Freeable(FullJSON, frozen=True, kw_only=True):
 
 
 class DiskReport(FullJSON, frozen=True, kw_only=True):
-    """Each list has the largest first. While `is_measuring`, a later request knows more."""
+    """Each list has the largest first. While `is_measuring`, a later request knows more.
+
+    `about_backups` says in words how old the sizes of backups are, and which are left out.
+    """
 
     apps: tuple[DiskRow, ...]
     nodes: tuple[DiskRow, ...]
     volumes: tuple[VolumeSize, ...]
     backups: tuple[BackupSize, ...]
+    about_backups: str
     freeable: tuple[Freeable, ...]
     missing: tuple[MissingNode, ...]
     is_measuring: bool

@@ -4,14 +4,16 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api import usage
 from shoal.model.api.charts import DISK, ChartQuery, Usage
 from shoal.model.api.routes.shoal_routes import HOST_CHARTS
 from shoal.model.api.routes.usage_routes import HOST_DISK
 from shoal.model.api.usage import Capacity, ContainerFiles, HostDisk, Size, VolumeSize, total_of
-from shoal.model.volumes.locations import OutdatedCopy, copy_name
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, copy_name
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 from tests.unit.manager.api.replicated_cluster import ReplicatedCluster, mount, service
 
@@ -84,6 +86,40 @@ async def test_only_volumes_that_nothing_needs_get_a_command(tmp_path):
         ("shoal volume rm moved --node w1", True),
         ("shoal volume rm left --node w1", True),
     ]
+
+
+async def test_volumes_of_a_stopped_service_are_in_use_under_any_name(tmp_path):
+    volumes = tuple(
+        VolumeSize(name=name, state=usage.UNUSED, size=Size(bytes=1), is_removable=True)
+        for name in ("data-1", "a" * 64)
+    )
+    disk = HostDisk(disk=Capacity(used=1, total=2), volumes=volumes)
+    async with with_worker(tmp_path, {HOST_DISK: lambda _: disk}) as cluster:
+        await cluster.create(
+            service(
+                mount("data-{{.Task.Slot}}", {}) | {"Target": "/data"},
+                Mode={"Replicated": {"Replicas": 0}},
+                Labels={"com.docker.stack.namespace": "shop"},
+            )
+        )
+        identity = AnonymousVolumes.id_for(cluster.view.service_named("db").id)
+        await cluster.put(
+            AnonymousVolumes(id=identity, node_id=WORKER, hostname="w1", names={"/v": "a" * 64})
+        )
+        found = await cluster.client.get("/shoal/v1/usage/disk")
+    assert found["Freeable"] == []
+    assert {(one["State"], one["App"]) for one in found["Volumes"]} == {("in use", "shop")}
+
+
+async def test_report_says_which_backups_it_leaves_out(tmp_path):
+    ann = Caller(kind=CallerKind.PERSON, name="ann", role="viewer of shop")
+    async with with_worker(tmp_path, {}) as cluster:
+        _, own = await cluster.client.ask(
+            "GET", "/shoal/v1/usage/disk", headers={CALLER: encode_caller(ann)}
+        )
+        whole = await cluster.client.get("/shoal/v1/usage/disk")
+    assert "last check" in own["AboutBackups"]
+    assert "of the cluster, of images and of removed apps" in whole["AboutBackups"]
 
 
 async def test_large_logs_get_a_setting_and_a_warning(tmp_path):

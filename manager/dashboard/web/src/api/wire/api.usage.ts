@@ -5,6 +5,7 @@ export interface DiskReport {
   Nodes: DiskRow[];
   Volumes: VolumeSize[];
   Backups: BackupSize[];
+  AboutBackups: string;
   Freeable: Freeable[];
   Missing: MissingNode[];
   IsMeasuring: boolean;

@@ -72,11 +72,12 @@ export function Disk() {
   const report = usePolled<DiskReport>("/shoal/v1/usage/disk", "", MEASURING_MS, (data) => data.IsMeasuring);
   return (
     <Loaded from={report}>
-      {({ Apps, Nodes, Volumes, Freeable, Missing, IsMeasuring }) => (
+      {({ Apps, Nodes, Volumes, Freeable, Missing, IsMeasuring, AboutBackups }) => (
         <>
           <MissingNodes missing={Missing} />
           {IsMeasuring && <Notice>Some sizes are still being measured.</Notice>}
           <Table label="Apps" rows={Apps} columns={APPS} rowKey={({ Name }) => Name} />
+          <p class="muted">{AboutBackups}</p>
           {Nodes.length > 0 && (
             <Table label="Nodes" rows={Nodes} columns={NODES} rowKey={({ Name }) => Name} />
           )}
