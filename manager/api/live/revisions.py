@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from manager.store.memory import Memory
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import Revisions
+from shoal.model.apps.job_history import JobHistory
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
@@ -57,5 +58,7 @@ def _touched(event: Event) -> tuple[str, ...]:
             return ("timeline",)
         case Node(), Node():
             return ("timeline",)
+        case _ if isinstance(event.object, Task | JobHistory):  # pages follow the job's tasks
+            return ()
         case _:
-            return () if isinstance(event.object, Task) else ("timeline", "objects")
+            return ("timeline", "objects")

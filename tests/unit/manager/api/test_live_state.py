@@ -11,12 +11,14 @@ from aiohttp import ClientResponse
 from msgspec.structs import replace
 
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
+from manager.api.live.revisions import following_revisions
 from manager.store import activity_log, keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.apps.job_history import JobHistory
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitSource
 from shoal.model.objects import ManagerInfo, Node, TaskStatus
@@ -126,6 +128,14 @@ async def test_stream_reports_revisions_of_changed_sections(tmp_path: Path) -> N
         before = page.last["Revisions"]
         await manager.operations.writer.record("user", "login", "duty")  # changes no object
         await page.until(lambda page: page.last["Revisions"]["Audit"] != before["Audit"])
+
+
+async def test_runs_of_a_job_make_no_page_fetch_its_objects_again(tmp_path: Path) -> None:
+    async with manager_api(tmp_path) as (manager, _):
+        with following_revisions(manager.memory, {}) as revisions:
+            before = revisions()
+            await manager.create(JobHistory(id=JobHistory.id_for("shop/a.newest"), job="a"))
+            assert revisions().objects == before.objects
 
 
 async def test_stream_sends_last_known_state_without_quorum(tmp_path: Path) -> None:
