@@ -11,8 +11,9 @@ import pytest
 
 from shoal.common.clock import SystemClock
 from tests.e2e.cluster import Cluster
-from tests.e2e.git_app import CRASHING, GitApp, new_cluster, project
+from tests.e2e.git_app import CRASHING, DOCKERFILE, GitApp, new_cluster, project
 from tests.e2e.host_registry import registry_on
+from tests.e2e.limited_user import User
 from tests.polling import eventually
 from tests.project_files import write_files
 from tests.servers.git_server import GitServer
@@ -101,6 +102,44 @@ def test_monorepo_with_submodule_restarts_only_for_its_own_changes(site) -> None
     versions = wiki.versions()
     assert wiki.push({"other/notes": "y"})["State"] == "failed"
     assert (wiki.versions(), wiki.page()) == (versions, "one")
+
+
+@pytest.mark.release
+def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
+    site, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    news = GitApp(*site, "news")
+    owner, viewer = (
+        User(
+            news.cluster,
+            news.shoal("token", "create", role, "--app=news", f"--role={role}").split()[-1],
+            tmp_path_factory.mktemp(role),
+        )
+        for role in ("deployer", "viewer")
+    )
+
+    def said(user: User, *commands: str) -> str:
+        done = [user.shoal(*command.split()) for command in commands]
+        return "".join(one.stdout + one.stderr for one in done)
+
+    broken = {"Dockerfile": DOCKERFILE + "RUN cat /www/index.html; exit 5"}
+    news.repository.push(project("output of the build") | broken)
+    news.add(status=1)
+    assert "shoal git logs news" in said(owner, "history news")
+    assert "output of the build" in said(owner, "git logs news")
+    reads = ("history news", "git ls news", "git logs news", "status", "ps news")
+    assert "output of the build" not in said(viewer, *reads)
+
+    assert news.push({"Dockerfile": DOCKERFILE})["State"] == "deployed"
+    assert news.push({"Dockerfile": CRASHING})["State"] == "failed"
+    eventually(lambda: said(owner, "history news 2"), lambda text: "| no such table" in text)
+    assert "before it made a version" not in said(owner, "history news")
+    hidden = said(viewer, "history news", "history news 2", "history news --json")
+    assert "hidden from viewers" in hidden
+    assert not re.search("no such table|status 1", hidden)
+
+    assert news.push(broken)["State"] == "failed"
+    assert "shoal git logs news" in said(owner, "history news")
 
 
 @pytest.mark.release

@@ -79,7 +79,7 @@ def shown_failures(
             # COMPAT(peer 0.6): A leader before 0.7 stores no record.
             shown[version.number] = HistoryFailure(summary=NO_REASON)
         elif record is not None and record.is_from_git and is_viewer:
-            summary = "only deployers and admins may read why a deploy from git has failed"
+            summary = "hidden from viewers, because it is a deploy from git"
             shown[version.number] = HistoryFailure(summary=summary)
         elif record is not None:
             record = masked_and_bounded(record, mask)

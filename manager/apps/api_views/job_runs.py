@@ -14,6 +14,7 @@ from manager.state.pauses import CRON_JOBS
 from manager.state.view import View, is_lost, is_stopped
 from shoal.model.api.apps.history import JobRunEntry, JobRuns, JobRunTask
 from shoal.model.apps.job_history import JobHistory, JobRun, RunState, RunTask
+from shoal.model.apps.names import place_in_job
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.take_over import UNTIL_TAKE_OVER
 from shoal.model.defaults import is_job, is_periodic, job_schedule
@@ -99,7 +100,7 @@ def _task(view: View, job: str, task: RunTask, now: datetime, mask: Mask) -> Job
         state, reason = RunState.UNKNOWN, "it was running when its node was lost"
     return JobRunTask(
         task_id=task.id,
-        name=f"{job}.{task.slot or task.node or 0}",
+        name=f"{job}.{place_in_job(task.slot, task.node)}",
         node=task.node,
         state=state.value,
         started_at=None if state is RunState.WAITING else task.began_at,

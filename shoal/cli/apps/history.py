@@ -2,6 +2,7 @@
 
 import argparse
 import re
+import shlex
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stdout, suppress
@@ -11,13 +12,16 @@ from shoal.cli.apps.job_runs import print_jobs, print_runs
 from shoal.cli.apps.listings import print_lag
 from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
+from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable, printable_lines
 from shoal.model.api.apps.deploys import HistoryEntry
+from shoal.model.api.apps.git_sources import BranchState, SourceStatus
 from shoal.model.api.apps.history import JobRuns
+from shoal.model.api.routes.git_routes import SOURCE_LIST
 from shoal.model.api.routes.history_routes import APP_HISTORY, APP_JOBS
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import Commit
@@ -73,8 +77,9 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
     try:
         app = await named_app(client, arguments, arguments.app)
         if not (arguments.json or arguments.version):
-            client.read_ahead(APP_HISTORY.path(app=app), APP_JOBS.path(app=app))
-        entries = await client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
+            paths = APP_HISTORY.path(app=app), APP_JOBS.path(app=app), SOURCE_LIST.path()
+            client.read_ahead(*paths)
+        entries = await _versions(client, app)
     except (InvalidArgument, NotFound, PermissionDenied):
         if not (arguments.app and await _may_be_job(client, arguments)):
             raise
@@ -88,13 +93,46 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.version:
         await require_release(client, "0.7", "the reason of a version")
         _print_failure(entries[0])
-        return 0
+    else:
+        await _print_notes(client, app, entries)
+    return 0
+
+
+async def _print_notes(client: Client, app: str, entries: Sequence[HistoryEntry]) -> None:
     failed = [entry.version for entry in entries if entry.failure and entry.failure.services]
     if failed and sys.stdout.isatty():
         print(f"\nFor the last lines of a failed version: shoal history {app} {failed[-1]}")
     sys.stdout.flush()
+    if note := await _commit_without_version(client, app, entries):
+        print(f"\n{printable(note)}", file=sys.stderr)
     await _print_jobs(client, app)
-    return 0
+
+
+async def _versions(client: Client, app: str) -> list[HistoryEntry]:
+    try:
+        return await client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
+    except NotFound as error:
+        if note := await _commit_without_version(client, app, ()):
+            raise NotFound(f"app {app} has no version yet. {note}") from error
+        raise
+
+
+async def _commit_without_version(
+    client: Client, app: str, entries: Sequence[HistoryEntry]
+) -> str:
+    """Point to the log of a deploy from git that has failed early, as in its build."""
+    for source in await get_if_served(client, SOURCE_LIST.path(), list[SourceStatus]) or ():
+        for branch in filter(None, (source.head, *source.reviews)):
+            if branch.app != app or branch.state != BranchState.FAILED:
+                continue
+            if branch.started and all(entry.created_at < branch.started for entry in entries):
+                flags = [] if branch is source.head else [f"--branch={branch.branch}"]
+                command = shlex.join(("shoal", "git", "logs", source.app, *flags))
+                return (
+                    f"The deploy of commit {branch.commit.id[:7]} has failed before it made a"
+                    f" version. Deployers and admins can read why: {command}"
+                )
+    return ""
 
 
 async def _print_jobs(client: Client, app: str) -> None:

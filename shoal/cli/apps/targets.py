@@ -10,7 +10,6 @@ from collections.abc import Container, Sequence
 from datetime import datetime
 
 from msgspec import Struct
-from msgspec.structs import replace
 from typing_extensions import override
 
 from shoal.cli.apps.app_selection import (
@@ -26,7 +25,6 @@ from shoal.cli.client.near_names import suggest_app
 from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_INSPECT
 from shoal.model.apps.names import service_key, service_name
-from shoal.model.defaults import Mode
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import with_suggestion
@@ -292,9 +290,6 @@ async def list_replicas(client: Client, target: Target) -> list[Replica]:
     client.read_ahead(("/tasks", query), "/nodes")
     tasks = await client.get("/tasks", list[_Task], query=query)
     hosts = await node_names(client)
-    # Docker's API numbers the slots of a replicated job from 0, and all other names from 1.
-    jobs = {service.id for service in target.services if service.mode == Mode.REPLICATED_JOB}
-    tasks = [replace(t, slot=t.slot + 1) if t.service_id in jobs else t for t in tasks]
     tasks.sort(key=lambda t: (names[t.service_id], t.slot, -t.status.timestamp.timestamp()))
     replicas = [
         Replica(
@@ -311,11 +306,6 @@ async def list_replicas(client: Client, target: Target) -> list[Replica]:
         )
         for task in tasks
     ]
-    # COMPAT(input 0.6): The first replica of a job was named after its node.
-    for position, task in enumerate(tasks):
-        earlier_name = f"{names[task.service_id]}.{hosts.get(task.node_id, 0)}"
-        if task.service_id in jobs and task.slot == 1 and target.replica == earlier_name:
-            replicas[position] = replace(replicas[position], name=earlier_name)
     chosen = [replica for replica in replicas if target.replica in ("", replica.name)]
     if target.replica and not chosen:
         known = ", ".join(dict.fromkeys(replica.name for replica in replicas)) or "none"

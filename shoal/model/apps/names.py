@@ -58,3 +58,14 @@ def _with_hash(readable: str, full: str, limit: int) -> str:
     digest = hashlib.sha256(full.encode()).hexdigest()[:_HASH_LENGTH]
     stem = stem[: limit - _HASH_LENGTH - 1]
     return stem + digest if stem[-1:] in "._-" else f"{stem}-{digest}"
+
+
+def place_in_job(slot: int, node: str) -> str:
+    """Return what follows the dot in the name of a job's task, given its stored slot.
+
+    Docker's API numbers a job's slots from 0, and clients name a task of slot 0 after its node.
+
+    >>> [place_in_job(slot, "m1") for slot in (0, 1, 2)]
+    ['m1', 'm1', '1']
+    """
+    return str(slot - 1) if slot > 1 else node or "0"

@@ -67,16 +67,20 @@ def test_runs_and_failed_versions_outlast_their_tasks(
 
         first, *_, last = runs(cluster)
         (task,) = first["Tasks"]
-        assert (first["State"], task["ExitCode"], task["Name"]) == ("failed", 3, "nightly.1")
+        name = f"nightly.{task['Node']}"
+        assert (first["State"], task["ExitCode"], task["Name"]) == ("failed", 3, name)
         assert (last["State"], last["Trigger"]) == ("succeeded", "shoal run")
         assert cluster.run("m1", "inspect", task["TaskID"]).returncode != 0
-        assert "nightly.1 " in shoal(cluster, "ps", "--all", "orders")
+        assert f"{name} " in shoal(cluster, "ps", "--all", "orders")
         assert "-01-01 03:00:00 UTC" in shoal(cluster, "history", "orders/nightly")
         owner = User(cluster, shoal(cluster, "token", "create", "--app", "orders"), tmp_path)
         assert "shoal run" in owner.shoal("history", "orders/nightly").stdout
         for each in (task, *last["Tasks"]):
             log = owner.shoal("logs", "orders/nightly", "--task", each["TaskID"]).stdout
             assert log.count("report of") == 1
+        assert owner.shoal(
+            "logs", "orders/nightly", "--task", task["TaskID"]
+        ).stdout.startswith(name)
         shoal(cluster, "token", "rm", "orders-ci")
         why = eventually(lambda: shoal(cluster, "history", "orders", "3"), lambda t: "|" in t)
         assert "exited with status 7" in why
@@ -84,10 +88,13 @@ def test_runs_and_failed_versions_outlast_their_tasks(
         assert TOKEN not in why
 
         dashboard.go("/stacks/orders")
+        expect(dashboard.row(f"orders_{name}")).to_be_visible()
+        rollout = dashboard.main.get_by_role("region", name="Deploy of version 3")
+        expect(rollout).not_to_contain_text("`")
         jobs = dashboard.main.get_by_role("table", name="Jobs")
         expect(jobs).to_contain_text("1 Jan")
         jobs.get_by_role("link", name="nightly").click()
-        expect(dashboard.row("exit code 3")).to_contain_text("nightly.1")
+        expect(dashboard.row("exit code 3")).to_contain_text(name)
         dashboard.follow(f"Log of task {task['TaskID']}")
         expect(dashboard.main).to_contain_text("report of")
         dashboard.page.set_viewport_size(PHONE)

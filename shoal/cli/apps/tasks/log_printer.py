@@ -21,7 +21,8 @@ from shoal.cli.apps.tasks.log_sources import LogSource, place_of
 from shoal.cli.client.api import Client
 from shoal.common.error_text import printable
 from shoal.model.api.missing_answers import missing_answer
-from shoal.model.apps.names import service_name, service_prefixes
+from shoal.model.apps.names import place_in_job, service_name, service_prefixes
+from shoal.model.defaults import Mode
 from shoal.model.errors import NotFound
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.logs.search import LogEntry
@@ -47,8 +48,11 @@ class _JsonLine(FullJSON, frozen=True, kw_only=True):
 
 
 class _TaskName(NamedTuple):
+    """`printed` is the name in a line's prefix, if it is not `replica`."""
+
     app: str
     replica: str
+    printed: str = ""
 
 
 def _key_in_app(app: str, service: str) -> str:
@@ -111,6 +115,12 @@ class LogPrinter:
             service_name(source.app, service.name): (source.app, service.name)
             for source in sources
             for service in source.services
+        }
+        self._jobs = {
+            service_name(source.app, service.name)
+            for source in sources
+            for service in source.services
+            if service.mode == Mode.REPLICATED_JOB
         }
         self._names: dict[str, _TaskName] = {}
         self._width = 0
@@ -182,7 +192,12 @@ class LogPrinter:
         app, key = self._services.get(
             service, (app, _CANARY_ID.sub("", _key_in_app(app, service)))
         )
-        return _TaskName(app, f"{key}.{place_of(line)}")
+        place = place_of(line)
+        name = _TaskName(app, f"{key}.{place}")
+        if service in self._jobs and place.isdigit():
+            # COMPAT(input 0.6): Arguments and JSON name an unlisted task by its stored slot.
+            return name._replace(printed=f"{key}.{place_in_job(int(place), line.host)}")
+        return name
 
     def _joined(self, lines: Iterable[LogEntry], *, is_last: bool) -> Iterator[LogEntry]:
         """Put the parts of very long lines together."""
@@ -210,7 +225,7 @@ class LogPrinter:
 
     def _is_wanted(self, task_id: str) -> bool:
         """The search has all tasks of a service of which only some replicas were named."""
-        app, replica = self._names[task_id]
+        app, replica, _ = self._names[task_id]
         sources = [source for source in self._sources if source.app == app]
         if task_id in self._hidden:
             return False
@@ -241,7 +256,7 @@ class LogPrinter:
         if not self._arguments.json:
             time = f"{line.time} ".encode() if self._arguments.timestamps else b""
             return self._prefix(name) + time + text
-        app, replica = name
+        app, replica, _ = name
         shown = _JsonLine(
             time=line.time,
             app=app,
@@ -259,7 +274,8 @@ class LogPrinter:
         return msgspec.json.encode(shown)
 
     def _label(self, name: _TaskName) -> str:
-        return f"{name.app}/{name.replica}" if self._has_several_apps else name.replica
+        replica = name.printed or name.replica
+        return f"{name.app}/{replica}" if self._has_several_apps else replica
 
     def _prefix(self, name: _TaskName) -> bytes:
         if self._arguments.no_log_prefix:

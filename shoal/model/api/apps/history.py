@@ -9,7 +9,7 @@ class JobRunTask(FullJSON, frozen=True, kw_only=True):
     """A task of a run: a replica, or one attempt of it.
 
     Attributes:
-        name: such as `nightly.1`, or `nightly.NODE` in a global job.
+        name: as in `shoal ps`: `nightly.NODE`, and `nightly.1` for a second replica.
         state: as that of a run.
         started_at: not set while it waits.
         exit_code: not set if no process has reported one.

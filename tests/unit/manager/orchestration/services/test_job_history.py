@@ -71,7 +71,7 @@ def test_run_keeps_its_time_duration_and_exit_status_after_its_task_is_deleted()
     run, *later = shown(there).runs
     (task,) = run.tasks
     assert (run.number, run.trigger, run.state) == (1, "schedule", "failed")
-    assert (task.task_id, task.name, task.exit_code) == (first, "seed.1", 3)
+    assert (task.task_id, task.name, task.exit_code) == (first, f"seed.{task.node}", 3)
     assert task.started_at == START + timedelta(hours=1)
     assert task.ended_at - task.started_at == timedelta(minutes=7)
     assert [run.state for run in later] == ["succeeded"] * 9

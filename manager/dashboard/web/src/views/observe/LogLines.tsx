@@ -1,10 +1,13 @@
 // The scrolling list of log lines.
 import { Component } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import { useLive } from "@/api/live";
+import type { ServiceRow } from "@/api/wire/api.live_state";
 import type { LogEntry } from "@/api/wire/logs.search";
 import { useKey } from "@/keys";
 import { link } from "@/router";
 import { Empty } from "@/ui";
+import { shownSlot } from "@/views/services/states";
 import type { Direction, LogWindow } from "./logWindow";
 import { useTopOffset } from "./useTopOffset";
 
@@ -30,6 +33,7 @@ interface Props {
 
 export function LogLines({ log, at, clicked, empty, onJump }: Props) {
   const { lines, busy, error, live } = log.value;
+  const { services } = useLive();
   const box = useRef<HTMLDivElement>(null);
   useTopOffset(box);
   // Scroll anchoring does not work at the very top, where earlier lines are inserted.
@@ -82,7 +86,7 @@ export function LogLines({ log, at, clicked, empty, onJump }: Props) {
     >
       {more("before", "Earlier lines")}
       {lines.map((line) => (
-        <Line key={line} line={line} marked={line === marked} onJump={onJump} />
+        <Line key={line} line={line} services={services} marked={line === marked} onJump={onJump} />
       ))}
       {!lines.length && !error && <Empty>{busy ? "Searching…" : empty}</Empty>}
       {more("after", "Later lines")}
@@ -92,6 +96,7 @@ export function LogLines({ log, at, clicked, empty, onJump }: Props) {
 
 interface LineProps {
   line: LogEntry;
+  services: ServiceRow[];
   marked: boolean;
   onJump: Props["onJump"];
 }
@@ -101,8 +106,10 @@ class Line extends Component<LineProps> {
     return marked !== this.props.marked;
   }
 
-  render({ line, marked, onJump }: LineProps) {
+  render({ line, services, marked, onJump }: LineProps) {
     const [service, slot = "", id = ""] = line.Task.split(".");
+    const row = services.find(({ Name }) => Name === service);
+    const number = /^\d+$/.test(slot) && shownSlot(Number(slot), row);
     const hue = [...id].reduce((total, letter) => (total * 31 + letter.charCodeAt(0)) % 360, 0);
     return (
       <div
@@ -117,7 +124,7 @@ class Line extends Component<LineProps> {
           title={`${line.Task} on ${line.Host}, ${line.Stream}`}
           style={{ "--hue": hue }}
         >
-          {/^\d+$/.test(slot) ? `${service}.${slot}` : service} <span class="muted">{line.Host}</span>
+          {number ? `${service}.${number}` : service} <span class="muted">{line.Host}</span>
         </a>
         <span class="log-text">
           {line.Level && <b class="toned">{line.Level}</b>}

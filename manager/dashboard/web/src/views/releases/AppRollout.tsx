@@ -5,7 +5,7 @@ import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { RolloutStatus } from "@/api/wire/api.apps.rollouts";
 import { sentence } from "@/format";
-import { Badge, Card, Notice, type Tone, useNow } from "@/ui";
+import { Badge, Card, Notice, type Tone, useNow, withCode } from "@/ui";
 import "@/views/spec/spec.css";
 
 const FAILURE_SHOWN_MS = 3_600_000;
@@ -28,12 +28,12 @@ function Steps({ Version, State, Summary, UpdatedAt, Steps }: RolloutStatus) {
   const age = useNow() - Date.parse(UpdatedAt ?? "");
   if (State === "failed" && age > FAILURE_SHOWN_MS) return null;
   return (
-    <Card title={`Deploy of version ${Version}`} about={ABOUT[State] ?? sentence(Summary)}>
+    <Card title={`Deploy of version ${Version}`} about={ABOUT[State] ?? withCode(sentence(Summary))}>
       <ul class="effects" aria-label="Steps" aria-live="polite">
         {Steps.map(({ Service, Phase, State, Message, Outcome }) => (
           <li key={Service} class="row">
             <Badge tone={TONES[Phase] ?? "busy"}>{State}</Badge> <strong>{Service}</strong>{" "}
-            <span class="muted">{[Message, Outcome].map(sentence).join(" ")}</span>
+            <span class="muted">{withCode([Message, Outcome].map(sentence).join(" "))}</span>
           </li>
         ))}
       </ul>

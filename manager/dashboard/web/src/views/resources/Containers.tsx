@@ -69,7 +69,7 @@ function useTaskContainers(): Row[] {
       return {
         ID: task.ContainerID,
         Task: task.ID,
-        Name: taskName(task, service?.Name, node?.Name),
+        Name: taskName(task, service, node?.Name),
         Node: task.NodeID,
         NodeName: node?.Name ?? task.NodeID,
         Image: task.Old ? "" : (service?.Image ?? ""),

@@ -9,7 +9,7 @@ const MAX_SQUARES = 48;
 /** Shows active tasks by node, one square each. Keyboard and screen reader users use the table instead. */
 export function TaskMap({ tasks }: { tasks: TaskRow[] }) {
   const { nodes, services } = useLive();
-  const names = new Map(services.map(({ ID, Name }) => [ID, Name]));
+  const serviceOf = new Map(services.map((service) => [service.ID, service]));
   const byNode = Map.groupBy(
     tasks.filter((task) => !hasEnded(task)).sort((a, b) => a.Slot - b.Slot),
     (task) => task.NodeID,
@@ -33,7 +33,7 @@ export function TaskMap({ tasks }: { tasks: TaskRow[] }) {
                     class={task.Old ? "plain" : taskTone(task)}
                     href={link("tasks", task.ID)}
                     tabIndex={-1}
-                    title={`${taskName(task, names.get(task.ServiceID), Name)}: ${taskState(task)}${task.Old ? ", outdated" : ""}`}
+                    title={`${taskName(task, serviceOf.get(task.ServiceID), Name)}: ${taskState(task)}${task.Old ? ", outdated" : ""}`}
                   />
                 ))}
                 {own.length > MAX_SQUARES && <small class="muted">+{own.length - MAX_SQUARES}</small>}

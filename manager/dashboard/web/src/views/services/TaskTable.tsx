@@ -69,13 +69,14 @@ export function TaskTable({ tasks }: { tasks: TaskRow[] }) {
   const { nodes, services, complete, tasks: all } = useLive();
   const [ended, setEnded] = useQuery("ended");
   const rows = useMemo(() => {
-    const names = new Map([...nodes, ...services].map(({ ID, Name }) => [ID, Name]));
+    const names = new Map(nodes.map(({ ID, Name }) => [ID, Name]));
+    const serviceOf = new Map(services.map((service) => [service.ID, service]));
     const current = currentTasks(all);
     const named = tasks
       .filter((task) => ended || current.has(task))
       .map((task) => {
         const node = names.get(task.NodeID) ?? "";
-        return { ...task, node, name: taskName(task, names.get(task.ServiceID), node) };
+        return { ...task, node, name: taskName(task, serviceOf.get(task.ServiceID), node) };
       });
     return named.sort((a, b) => compareNames(a.name, b.name) || newestFirst(a, b));
   }, [tasks, all, nodes, services, ended]);

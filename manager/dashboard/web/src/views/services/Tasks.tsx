@@ -32,9 +32,9 @@ function TaskPage({ id, tab }: { id: string; tab: string }) {
       </Page>
     );
   }
-  const service = services.find(({ ID }) => ID === task.ServiceID)?.Name;
+  const service = services.find(({ ID }) => ID === task.ServiceID);
   const node = nodes.find(({ ID }) => ID === task.NodeID)?.Name;
-  if (service) parents.push([service, link("services", service)]);
+  if (service) parents.push([service.Name, link("services", service.Name)]);
   const container = task.ContainerID;
   const isRunning = container && ["starting", "running"].includes(task.State);
   const facts = {

@@ -58,7 +58,12 @@ export function TaskState({ task }: { task: TaskRow }) {
   return <Badge tone={taskTone(task)}>{taskState(task)}</Badge>;
 }
 
-/** Returns a name like `web.2`. Tasks of a global service use the node name instead of a slot. */
-export function taskName(task: TaskRow, service: string | undefined, node: string | undefined): string {
-  return `${service ?? "removed"}.${task.Slot || node || 0}`;
+/** Returns a slot as `shoal ps` and Docker number it: that of a replicated job starts at 0. */
+export function shownSlot(slot: number, service: ServiceRow | undefined): number {
+  return slot && service?.Mode === "replicated-job" ? slot - 1 : slot;
+}
+
+/** Returns a name like `web.2`. A task whose shown slot is 0 has its node's name instead. */
+export function taskName(task: TaskRow, service: ServiceRow | undefined, node: string | undefined): string {
+  return `${service?.Name ?? "removed"}.${shownSlot(task.Slot, service) || node || 0}`;
 }
