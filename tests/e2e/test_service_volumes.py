@@ -164,10 +164,11 @@ def test_stale_volume_is_not_reused_after_node_loss_or_restore(
     )
     assert "Restored volume books on m1" in run("volume", "restore", "books", archive)
     assert inside(pair, "m1", "books", "cat /v/n; echo new >/v/n") == "old"
-    start_empty = "docker service update --label-add shoal.volumes.abandon=w1 vault_db"
+    start_empty = "add `shoal.volumes.abandon=w1` to `services.db.deploy.labels`"
     await_problem(pair, start_empty)
     assert start_empty in shoal(pair, "m1", "status", status=1)
-    docker(*start_empty.split()[1:], "--detach")
+    labelled = {"labels": {"shoal.volumes.abandon": "w1"}}
+    deploy(pair, tmp_path, {"volumes": ["/anonymous"], "deploy": labelled})
     assert inside(pair, "m1", "vault_db", "ls /anonymous") == ""
 
     pair.sandbox("start", "w1")
