@@ -40,7 +40,8 @@ class ClusterCopies:
         await asyncio.sleep(_QUIET_SECONDS)
         follower = Follower(pace=partial(Pace, _POLL_SECONDS), announce=lambda _: None)
         follower.patience, path = math.inf, RUNNING_COPIES.path()
-        read = partial(self._client.get, path, list[RunningCopy], query={"app": self._app})
+        query = {"app": self._app}
+        read = partial(self._client.call, "GET", path, list[RunningCopy], query=query)
         # COMPAT(peer 0.6): A manager before 0.7 lacks the route.
         with suppress(ClusterError):
             while True:

@@ -35,6 +35,7 @@ ANSWERS = {
     shoal_routes.VOLUME_BACKUPS_STATUS.path(): VolumeBackupStatus(now=DUE.due_at),
     shoal_routes.FLOATING_IP_STATUS.path(): FloatingIPStatus(),
     shoal_routes.DNS_STATUS.path(): DnsStatus(),
+    shoal_routes.RUNNING_COPIES.path(): [],
 }
 
 
