@@ -519,13 +519,14 @@ def test_app_that_was_changed_after_the_backup_is_named(times, up_to, apps):
 
 
 def test_deploy_that_the_backup_has_interrupted_is_named_until_the_next():
-    def version(number, created_at):
-        identity, state = AppVersion.id_for(f"shop/{number}"), VersionState.UNFINISHED
+    def version(number, created_at, state=VersionState.UNFINISHED):
         fields = {"app": "shop", "number": number, "source": "", "state": state}
+        identity = AppVersion.id_for(f"shop/{number}")
         return AppVersion(id=identity, created_at=created_at, **fields)
 
-    view = recreated(service("web"), version(2, at(0)))
-    assert "`shoal rollback shop`" in status(view).remarks[0]
+    worked = version(1, at(0), VersionState.DEPLOYED)
+    view = recreated(service("web"), worked, version(2, at(0)))
+    assert "`shoal rollback shop 1`" in status(view).remarks[0]
     view.put(version(3, at(4000)))
     assert "rollback" not in "".join(status(view).remarks)
 

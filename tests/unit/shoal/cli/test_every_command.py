@@ -180,7 +180,7 @@ def test_completion_offers_no_hidden_name():
     )
     words = {name: text.split() for name, text in offered}
     assert words["shoal"] == [verb.name for verb in cli.VERBS]
-    assert words["shoal_env"] == ["set", "unset", "ls", "import", "apply"]
+    assert words["shoal_env"] == ["set", "unset", "ls", "import", "copy", "apply"]
 
 
 def test_names_and_help_have_no_color_codes(monkeypatch):

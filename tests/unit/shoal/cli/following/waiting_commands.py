@@ -123,6 +123,7 @@ ANY_COMMAND = {
     api.API_VERSIONS: ApiVersions(versions=(API_VERSION,), release="0.5.0"),
     api.APP_INSPECT: SHOP,
     api.APP_LIST: [SHOP],
+    api.APP_OTHER_FOLDERS: [],
     history_routes.APP_HISTORY: [],
     api.CANARY_LIST: [],
     api.SETTINGS_LIST: {},
