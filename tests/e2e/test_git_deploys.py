@@ -245,3 +245,20 @@ def publish_page(app: GitApp, image: str, folder: Path, page: str) -> None:
     docker("build", "-q", "-t", image, str(folder))
     docker("push", "-q", image)
     docker("rmi", "-f", image)
+
+
+@pytest.mark.release
+def test_push_that_changes_a_database_s_password_warns_and_goes_live(site) -> None:
+    store = GitApp(*site, "store")
+
+    def files(password: str) -> dict[str, str]:
+        volumes = ["data:/var/lib/postgresql/data"]
+        return project(password, volumes=volumes, environment={"POSTGRES_PASSWORD": password})
+
+    store.repository.push(files("hush-old"))
+    store.add()
+    assert store.push(files("hush-new"))["State"] == "deployed"
+    log = store.shoal("git", "logs", "store")
+    assert "keeps the old password" in log
+    assert "hush" not in log
+    assert store.page() == "hush-new"

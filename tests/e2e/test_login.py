@@ -19,15 +19,17 @@ from tests.e2e.cluster import Cluster
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
-CLOSED = "127.0.0.1"
-"""No manager listens there outside the sandbox's nodes."""
-
 
 class Colleague:
     def __init__(self, cluster: Cluster, home: Path) -> None:
         self.cluster, self.home = cluster, home
         self.saved = home / ".config/shoal"
         self.environment = {"HOME": str(home), "PATH": "/nonexistent"}
+
+    @property
+    def closed(self) -> str:
+        """The address of a worker, which has no user API port."""
+        return self.cluster.hosts["w1"]["address"]
 
     def run(self, *words: str, stdin: str = "", status: int = 0) -> str:
         done = subprocess.run(
@@ -62,7 +64,7 @@ def ann(cluster: Cluster, tmp_path: Path) -> Iterator[Colleague]:
 def test_login_saves_the_cluster_until_the_user_is_removed(ann: Colleague) -> None:
     text = ann.issued("add", "login-ann", "--app", "shop")
     token = parse_token(text)
-    first_is_down = format_token(replace(token, addresses=(CLOSED, *token.addresses)))
+    first_is_down = format_token(replace(token, addresses=(ann.closed, *token.addresses)))
     pasted = '\ufeffLOGIN="' + "\r\n".join(textwrap.wrap(first_is_down, 72)) + '"\r\n'
     assert "as login-ann" in ann.run("login", stdin=pasted)
     assert "APP" in ann.run("ps")
@@ -82,7 +84,7 @@ def test_login_that_fails_saves_nothing(ann: Colleague) -> None:
         (text[:-9], "truncated"),
         ("", "is empty"),
         (format_token(replace(token, expires=datetime(2020, 1, 1, tzinfo=UTC))), "expired on"),
-        (format_token(replace(token, addresses=(CLOSED,))), "no manager is available"),
+        (format_token(replace(token, addresses=(ann.closed,))), "no manager is available"),
     ):
         assert cause in ann.run("login", stdin=given, status=1)
     assert "history" in ann.run("login", text, status=2)
@@ -130,3 +132,27 @@ def test_prompt_takes_the_whole_paste_without_echo(ann: Colleague, pasted: str) 
         assert b"shoal1_" not in screen.read(1 << 16)
         assert termios.tcgetattr(terminal)[3] & termios.ECHO
         assert not select.select([terminal], [], [], 0)[0]  # nothing is left for the shell
+
+
+@pytest.mark.release
+def test_login_learns_added_and_removed_managers(ann: Colleague) -> None:
+    token = parse_token(ann.issued("update", "login-other", "--certificate", "--app", "shop"))
+    first = token.addresses[:1]
+    ann.run("login", stdin=format_token(replace(token, addresses=first)))
+
+    def managers() -> list[str]:
+        (cluster,) = json.loads(ann.run("cluster", "ls", "--json"))
+        return sorted(cluster["Managers"])
+
+    everyone = sorted(f"tcp://{address}:{token.port}" for address in token.addresses)
+    assert managers() == everyone
+    # As if the string's only manager had been demoted, and another had been added since.
+    (file,) = (ann.saved / "logins").iterdir()
+    file.write_text(format_token(replace(token, addresses=(ann.closed,))))
+    saved = json.loads((listing := ann.saved / "clusters.json").read_text())
+    earlier = [ann.closed, *first]
+    saved["clusters"][0]["login"].update(addresses=earlier, contacts=earlier)
+    listing.write_text(json.dumps(saved))
+    assert f"warning: {ann.closed} port" in ann.run("ps")
+    assert managers() == everyone
+    assert "warning" not in ann.run("ps")

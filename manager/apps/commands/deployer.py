@@ -258,6 +258,10 @@ class Deployer:
         """Return what a deploy would do, or raise the errors that it would raise."""
         return (await self.preview(intent))[0]
 
+    async def password_warnings(self, intent: ChangeValues) -> list[str]:
+        """Return what applying these values will say about the passwords of databases."""
+        return await self._pipeline.password_warnings(intent)
+
     async def check(self, intent: Intent, after: Sequence[Change]) -> None:
         """Raise the errors that a deploy would raise once these changes are written."""
         await self._pipeline.plan(intent, is_dry_run=True, after=after)

@@ -3,12 +3,15 @@
 from collections.abc import Iterable, Iterator
 from shlex import quote
 
+from manager.apps.desired_state.followed_tags import Fixed, followed_tags
 from manager.apps.history.history_store import read_history
 from manager.state.source_grants import grants_of
 from manager.state.view import View
+from manager.store.encryption import Sealer
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.access.records import AppUser
 from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.defaults import image_of
@@ -19,13 +22,9 @@ from shoal.model.git.sources import TOKEN_PREFIX
 _NAMED = 10
 
 
-def kept_others(view: View, app: str) -> Iterator[str]:
+def kept_others(view: View, sealer: Sealer, app: str) -> Iterator[str]:
     """Yield a phrase for each kind that the app has. Each follows "keep" or "kept"."""
-    specs = [service.spec for service in view.services_of_app(app)]
-    specs += (
-        s for version in read_history(view, app).versions for s in version.services.values()
-    )
-    if images := {image_of(spec).partition("@")[0] for spec in specs} - {""}:
+    if images := _own_images(view, sealer, app):
         yield (
             f"{_named('image', images)} on the nodes where someone built or loaded"
             f" {'it' if len(images) == 1 else 'them'}, until an admin runs"
@@ -39,6 +38,17 @@ def kept_others(view: View, app: str) -> Iterator[str]:
     definition = view.keyed(DefinitionBackup, app)
     if (definition and definition.saved_at) or any(r.app == app and r.last for r in records):
         yield f"its backups: see `{app_command('backups', app)}`"
+
+
+def _own_images(view: View, sealer: Sealer, app: str) -> set[str]:
+    """Return the images that no registry is known to have. Others can be pulled again."""
+    tags = followed_tags(view, sealer, app).values()
+    built = {one.tag for one in tags if one.fixed in (Fixed.BUILT, Fixed.NEVER_PULLED)}
+    specs = (
+        s for version in read_history(view, app).versions for s in version.services.values()
+    )
+    uploaded = {image.partition("@")[0] for image in map(image_of, specs) if is_uploaded(image)}
+    return (built | uploaded) - {""}
 
 
 def _rights(view: View, app: str) -> Iterator[str]:

@@ -137,7 +137,9 @@ class AppRemover:
             kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
             volume_notes=volumes.anonymous,
             kept_reviews=tuple(review.own_name for review in reviews_of(view, app)),
-            kept_others=() if self._is_review else tuple(kept_others(view, app)),
+            kept_others=()
+            if self._is_review
+            else tuple(kept_others(view, self._operations.sealer, app)),
             warnings=tuple(risk.message for risk in stop_risks(view, services)),
         )
 

@@ -277,7 +277,12 @@ class SettingsRequests:
         self, request: VariablesChange, reaches: Mapping[str, Reach]
     ) -> Iterator[str]:
         advice = "write ${NAME} in the Compose file and deploy, or add --service SERVICE"
-        yield from self._reach_notices({name: reaches[name] for name in request.set}, advice)
+        if (
+            self._view.services_of_app(self._app) or not request.copy_from
+        ):  # a copy is meant to be new
+            yield from self._reach_notices(
+                {name: reaches[name] for name in request.set}, advice
+            )
         own, late = defaultdict[str, list[str]](list), defaultdict[str, list[str]](list)
         for name, reach in reaches.items():
             for key in reach.own if name in request.set else ():

@@ -8,7 +8,7 @@ from manager.apps.api_views.app import app_status
 from manager.apps.commands.deployer import Announce, Deployer, unheard
 from manager.apps.desired_state.failed_values import judged_history
 from manager.apps.history.history_store import history_changes
-from manager.apps.intents.kinds import ChangeDomains, ChangeSettings
+from manager.apps.intents.kinds import ChangeDomains, ChangeSettings, ChangeValues
 from manager.apps.intents.transitions import storing_settings
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.reporting.progress import Send
@@ -17,6 +17,7 @@ from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.api.apps.settings import SecretsChange, SettingsChange, VariablesChange
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Change, Group
 from shoal.model.git.reviews import SCOPE_SUFFIX
 from shoal.model.stored_causes import Why, parse_cause
@@ -43,6 +44,7 @@ class SettingsRollout:
         self._options = options
         self._rollout: Follower | None = None
         self._is_changed = False
+        self._warnings: list[str] = []
 
     async def begin(self, announce: Announce = unheard) -> None:
         """Write the change, in one transaction with the version that it causes."""
@@ -69,6 +71,8 @@ class SettingsRollout:
 
         await self._operations.barrier.wait()
         if options.no_deploy or not view.services_of_app(self._app):
+            if isinstance(self._intent, ChangeValues):
+                self._warnings = await self._deployer.password_warnings(self._intent)
             await uninterrupted(self._operations.writer.write(only_stored))
         else:
             self._rollout = await self._deployer.begin(intent, options.timeout, announce)
@@ -83,7 +87,7 @@ class SettingsRollout:
             if verify is None or verdict.is_held or not verdict.succeeded:
                 return await report(DeployEvent(verdict=verdict))
             return await verify(report, verdict, rollout.names)
-        for notice in self._rollout.notices if self._rollout is not None else ():
+        for notice in rollout.notices if rollout else warning_notices(self._warnings):
             await send(DeployEvent(notice=notice))
         if verify is not None and checked:
             return await verify(

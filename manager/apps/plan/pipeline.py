@@ -67,6 +67,7 @@ from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.target import Target
+from manager.apps.services.password_risks import database_accounts
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.operations.credentials import registry_auth_of
 from manager.operations.image_logins import caller_logins
@@ -85,7 +86,7 @@ from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
-from shoal.model.errors import Conflict
+from shoal.model.errors import ClusterError, Conflict
 from shoal.model.formats.registry_auth import decode_auth
 
 
@@ -175,6 +176,37 @@ class Pipeline:
         plan = await asyncio.to_thread(with_first_starts, view, target, plan)
         risks = identified(operations.sealer, target.app.name, plan.risks)
         return Planned(before, target, replace(plan, risks=risks))
+
+    async def password_warnings(self, intent: ChangeValues) -> list[str]:
+        """Return the warnings about passwords that values add to those of pending values.
+
+        It asks no node. The caller must be refused values that reach a privileged service.
+        """
+        services, sealer = (
+            self._memory.services_of_app(intent.app.name),
+            self._operations.sealer,
+        )
+        if not any(any(database_accounts(self._memory, one, one.spec)) for one in services):
+            return []
+        view, now = (
+            await asyncio.to_thread(tables_of, self._memory.objects()),
+            self._clock.now(),
+        )
+
+        def warnings(of: ChangeValues) -> list[str]:
+            try:
+                rendered = self._render(view, of, Withheld(), now)
+                plan = replace(self._plan(rendered, now), risks=())
+            except ClusterError:  # the command that applies the values reports it
+                return []
+            return [
+                r.message for r in with_password_risks(rendered.view, sealer, of, plan).risks
+            ]
+
+        pending = await asyncio.to_thread(warnings, replace(intent, change=lambda _: ()))
+        return [
+            text for text in await asyncio.to_thread(warnings, intent) if text not in pending
+        ]
 
     async def _withheld(self, view: Tables, intent: Intent) -> Withheld:
         if isinstance(intent, Scale | Restore):  # they give no service another value

@@ -16,7 +16,6 @@ from manager.ingress.traefik_service import proxy_service
 from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.state.view import View
-from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from shoal.model.api.apps.services import Preview
 from shoal.model.api.problems import Request
@@ -61,7 +60,6 @@ def preview(
     now: datetime,
     ids: IdSource,
     masks: ValueMasks,
-    sealer: Sealer,
 ) -> Preview:
     """Validate and simulate the spec on a copy of the cluster state."""
     try:
@@ -86,7 +84,7 @@ def preview(
         verify=Request(path=SERVICE_VERIFY.path(id=before.id)),
         risks=(
             *service_risks(today, before, after.spec),
-            *password_risks(today, today, sealer, before, after.spec),
+            *password_risks(today, today, None, before, after.spec),
         ),
     )
 

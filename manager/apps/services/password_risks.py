@@ -2,7 +2,7 @@
 
 import posixpath
 import re
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from shlex import quote
 
 from manager.apps.services.new_data import new_data, unused_data
@@ -25,14 +25,18 @@ from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
 
-_FILE = "_FILE"
-_DIRECTORY_FLAG = re.compile(r"--(?:datadir|dbpath)[= ](/\S+)")
+_FILE_FORMS = ("{}_FILE", "{}__FILE", "FILE__{}")
+"""How images name a file with a variable's value. The official ones take the first form."""
 
 
 def password_risks(
-    before: View, after: View, sealer: Sealer, old: Service, spec: ServiceSpec
+    before: View, after: View, sealer: Sealer | None, old: Service, spec: ServiceSpec
 ) -> Iterator[RiskyChange]:
-    """Yield the risks of starting `spec` on the data of `old`. `after` has the new secrets."""
+    """Yield the risks of starting `spec` on the data of `old`. `after` has the new secrets.
+
+    The result confirms a guess of a secret. So pass `sealer` only after the caller's right to
+    run `spec` has been checked. Without it, secrets and configs are compared by their IDs.
+    """
     for account in database_accounts(before, old, spec):
         old_name, old_value = _password(before, sealer, old.spec, account)
         name, value = _password(after, sealer, spec, account)
@@ -60,15 +64,19 @@ def database_accounts(view: View, old: Service, spec: ServiceSpec) -> Iterator[I
     if not paths:
         return
     container, variables = container_of(spec), _variables(spec)
-    chosen = _DIRECTORY_FLAG.findall(" ".join((*container.command, *container.args)))
-    chosen += [variables["PGDATA"]] if "PGDATA" in variables else []
-    has_chosen = any(is_within(directory, path) for directory in chosen for path in paths)
+    settings = "\n".join((" ".join((*container.command, *container.args)), *container.env))
     is_mariadb = "mariadb" in container.image or any(
         n.startswith("MARIADB_") for n in variables
     )
     for account in (*(OF_MARIADB if is_mariadb else OF_MYSQL), *OF_OTHERS):
-        has_usual = any(is_within(path, top) for top in account.directories for path in paths)
-        if (has_usual or has_chosen) and account.image in container.image:
+        chosen = re.findall(account.setting, settings) if account.setting else ()
+        common = account.common_directories if account.image in container.image else ()
+        if any(
+            path in common
+            or any(is_within(path, top) for top in account.directories)
+            or any(is_within(directory, path) for directory in chosen)
+            for path in paths
+        ):
             yield account
 
 
@@ -78,29 +86,36 @@ def _variables(spec: ServiceSpec) -> dict[str, str]:
 
 
 def _password(
-    view: View, sealer: Sealer, spec: ServiceSpec, account: InitialPassword
-) -> tuple[str, bytes | None]:
-    """Return the variable and the password; that is None if only the node can read its file."""
+    view: View, sealer: Sealer | None, spec: ServiceSpec, account: InitialPassword
+) -> tuple[str, bytes | str | None]:
+    """Return the variable, and the password or what `_file_content` returns for it."""
     variables = _variables(spec)
     for name in account.variables:
         if name in variables:
             return name, variables[name].encode()
-        if path := variables.get(name + _FILE):
-            content = _file_content(view, sealer, spec, posixpath.normpath(path))
-            return name + _FILE, content and content.rstrip(b"\n")  # as the entrypoints read it
+        for of_file in _file_variables(name, variables):
+            path = posixpath.normpath(variables[of_file])
+            return of_file, _file_content(view, sealer, spec, path)
     return "", b""
 
 
-def _file_content(view: View, sealer: Sealer, spec: ServiceSpec, path: str) -> bytes | None:
+def _file_variables(name: str, variables: Container[str]) -> list[str]:
+    return [form.format(name) for form in _FILE_FORMS if form.format(name) in variables]
+
+
+def _file_content(
+    view: View, sealer: Sealer | None, spec: ServiceSpec, path: str
+) -> bytes | str | None:
+    """Return the password, or without `sealer` its ID. None if only a node can read it."""
     container = container_of(spec)
     for one in container.secrets:
-        if one.file and posixpath.join("/run/secrets", one.file.name) == path:
-            secret = view.secret(SecretID(one.secret_id))
-            return secret_bytes(sealer, secret) if secret is not None else None
+        is_file = one.file and posixpath.join("/run/secrets", one.file.name) == path
+        if is_file and (secret := view.secret(SecretID(one.secret_id))):
+            return secret_bytes(sealer, secret).rstrip(b"\n") if sealer else secret.id
     for other in container.configs:
-        if other.file and posixpath.join("/", other.file.name) == path:
-            config = view.config(ConfigID(other.config_id))
-            return config.data if config is not None else None
+        is_file = other.file and posixpath.join("/", other.file.name) == path
+        if is_file and (config := view.config(ConfigID(other.config_id))):
+            return config.data.rstrip(b"\n") if sealer else config.id
     return None
 
 
@@ -125,7 +140,9 @@ def _client_command(account: InitialPassword, spec: ServiceSpec) -> str:
     variables = _variables(spec)
     users = [f'"${name}"' for name in account.user_variables if name in variables]
     users += [
-        f'"$(cat "${n}{_FILE}")"' for n in account.user_variables if n + _FILE in variables
+        f'"$(cat "${of_file}")"'
+        for name in account.user_variables
+        for of_file in _file_variables(name, variables)
     ]
     client = account.client.format(user=users[0] if users else account.user)
     app = app_of(spec.labels)

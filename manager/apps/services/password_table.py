@@ -4,7 +4,7 @@ from typing import NamedTuple
 
 
 class InitialPassword(NamedTuple):
-    """One account of a database image. Each variable also has a form that ends in `_FILE`.
+    """One account of a database image. Each variable also has forms that name a file.
 
     Attributes:
         variables: the names of the password; the first that is set counts.
@@ -12,7 +12,9 @@ class InitialPassword(NamedTuple):
         client: the command that runs in the database's container. `{user}` is the account.
         action: what the user does in that client.
         user_variables: the names of the account; without them it is `user`.
-        image: a word that the image's name must have, if the directories are common ones.
+        setting: finds another directory in the command, or in a line of the environment.
+        common_directories: other programs use these too, so they count only for `image`.
+        image: a word in the names of the database's images.
     """
 
     product: str
@@ -22,6 +24,8 @@ class InitialPassword(NamedTuple):
     action: str
     user_variables: tuple[str, ...] = ()
     user: str = "USER"
+    setting: str = ""
+    common_directories: tuple[str, ...] = ()
     image: str = ""
 
 
@@ -35,6 +39,9 @@ _MYSQL_ROOT = InitialPassword(
     "enter the old password, then `ALTER USER IF EXISTS root@'%' IDENTIFIED BY 'NEW',"
     " root@localhost IDENTIFIED BY 'NEW';`",
     user="root",
+    setting=r"--datadir[= ](/\S+)",
+    common_directories=("/bitnami",),
+    image="mysql",
 )
 _MYSQL_USER = _MYSQL_ROOT._replace(
     variables=("MYSQL_PASSWORD",),
@@ -46,6 +53,8 @@ _MARIADB_ROOT = _MYSQL_ROOT._replace(
     product="MariaDB",
     variables=("MARIADB_ROOT_PASSWORD", "MYSQL_ROOT_PASSWORD"),
     client="mariadb -u {user} -p",
+    common_directories=("/bitnami", "/config"),
+    image="mariadb",
 )
 _MARIADB_USER = _MARIADB_ROOT._replace(
     variables=("MARIADB_PASSWORD", "MYSQL_PASSWORD"),
@@ -67,6 +76,9 @@ OF_OTHERS = (
         _ENTER,
         ("POSTGRES_USER", "POSTGRESQL_USERNAME"),
         "postgres",
+        setting=r"(?m)^PGDATA=(/.*)",
+        common_directories=("/bitnami",),
+        image="postgres",
     ),
     InitialPassword(
         "MongoDB",
@@ -74,9 +86,13 @@ OF_OTHERS = (
         ("/data/db", "/bitnami/mongodb"),
         "mongosh admin -u {user}",
         'enter the old password, then `db.changeUserPassword("USER", passwordPrompt())` with'
-        " that user's name; without a user so far, leave out -u and use `db.createUser`",
+        " that user's name; without a user so far, leave out -u and use `db.createUser`."
+        " Before MongoDB 5, the client is `mongo`",
         ("MONGO_INITDB_ROOT_USERNAME", "MONGODB_INITDB_ROOT_USERNAME", "MONGODB_ROOT_USER"),
         "root",
+        setting=r"--dbpath[= ](/\S+)",
+        common_directories=("/bitnami",),
+        image="mongo",
     ),
     InitialPassword(
         "SQL Server",
@@ -106,10 +122,11 @@ OF_OTHERS = (
     InitialPassword(
         "Neo4j",
         ("NEO4J_AUTH",),
-        ("/data",),
+        (),
         "cypher-shell -d system -u {user}",
         "enter the old password, then `ALTER CURRENT USER SET PASSWORD FROM 'OLD' TO 'NEW';`",
         user="neo4j",
+        common_directories=("/data",),
         image="neo4j",
     ),
 )

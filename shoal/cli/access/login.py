@@ -8,6 +8,7 @@ from functools import partial
 from shoal.cli.client.command import connect, run_command
 from shoal.cli.client.endpoint import token_endpoint
 from shoal.cli.client.host_info import HostInfo, host_info
+from shoal.cli.client.learning import with_managers
 from shoal.cli.client.saved_clusters import (
     SavedCluster,
     SavedClusters,
@@ -105,8 +106,10 @@ def _entry(
     login = SavedLogin(
         user=token.name,
         cluster_id=info.swarm.cluster.key,
-        managers=[f"tcp://{_bracketed(host)}:{token.port}" for host in token.addresses],
+        port=token.port,
+        addresses=list(token.addresses),
     )
+    login = with_managers(login, info.swarm)
     earlier = saved.of_cluster_id(login.entry_id)
     saved.clusters = [other for other in saved.clusters if other is not earlier]
     if earlier is not None and not wanted:
@@ -117,7 +120,3 @@ def _entry(
         name = saved.free_name(name)
     saved.clusters.append(cluster := SavedCluster(name=name, id=login.entry_id, login=login))
     return cluster
-
-
-def _bracketed(host: str) -> str:
-    return f"[{host}]" if ":" in host else host

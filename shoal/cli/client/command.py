@@ -29,6 +29,7 @@ from shoal.cli.client.endpoint import (
 )
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.host_info import swarm_state
+from shoal.cli.client.learning import learn_managers
 from shoal.cli.client.near_names import suggest_arguments
 from shoal.cli.client.relay import relay
 from shoal.cli.client.revocation import check_not_revoked
@@ -177,6 +178,8 @@ async def connect_as_asked(
         cluster = target.saved if isinstance(target, TokenEndpoint) else None
         connection = connect_to(target)
     async with connection as client:
+        if cluster is not None and cluster.login is not None:
+            await learn_managers(client, cluster)
         await name_cluster(client, arguments, cluster)
         yield client
 

@@ -105,6 +105,8 @@ def login_endpoint(cluster: SavedCluster, environment: Mapping[str, str]) -> Tok
     """Return the endpoint of a cluster that `shoal login` has saved."""
     source = PASTED._replace(place=f"the saved login to {cluster.name}")
     token = parse_token(read_login_string(cluster, environment), source)
+    known = cluster.login.addresses if cluster.login else ()
+    token = replace(token, addresses=tuple(dict.fromkeys((*known, *token.addresses))))
     return replace(token_endpoint(token, source, f"the cluster {cluster.name}"), saved=cluster)
 
 

@@ -11,11 +11,13 @@ from contextlib import suppress
 from ipaddress import ip_address
 from urllib.parse import quote
 
+from msgspec.structs import replace
+
 from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import ssh_endpoint
-from shoal.cli.client.host_info import SwarmState
+from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.newer_routes import get_if_served
-from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
+from shoal.cli.client.saved_clusters import SavedCluster, SavedLogin, SavedNode, update_cluster
 from shoal.model.api.routes.docker_routes import NODE_LIST
 from shoal.model.api.routes.shoal_routes import MESH_TOPOLOGY
 from shoal.model.errors import ClusterError
@@ -69,6 +71,28 @@ async def learn_nodes(client: Client, cluster: SavedCluster, state: SwarmState) 
             saved.stamp = stamp
 
         update_cluster(cluster.id, update)
+
+
+async def learn_managers(client: Client, cluster: SavedCluster) -> None:
+    """Update an entry of `shoal login`. As in `learn_nodes`, a failure is ignored."""
+    with suppress(ClusterError, TimeoutError):
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            state = await swarm_state(client)
+
+        def update(saved: SavedCluster) -> None:
+            saved.login = saved.login and with_managers(saved.login, state)
+
+        if cluster.login and with_managers(cluster.login, state) != cluster.login:
+            update_cluster(cluster.id, update)
+
+
+def with_managers(login: SavedLogin, state: SwarmState) -> SavedLogin:
+    """Add the cluster's new managers last, and drop those that it no longer names."""
+    contacts = sorted(set(filter(_is_usable, state.manager_contacts.values())))
+    if not (contacts and state.has_quorum and state.cluster.key == login.cluster_id):
+        return login
+    kept = (one for one in login.addresses if one in contacts or one not in login.contacts)
+    return replace(login, addresses=list(dict.fromkeys((*kept, *contacts))), contacts=contacts)
 
 
 def _stamp(state: SwarmState) -> str:

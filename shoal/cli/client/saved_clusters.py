@@ -30,11 +30,23 @@ class SavedNode(Struct, kw_only=True):
 
 
 class SavedLogin(Struct, kw_only=True):
-    """A user of `shoal login`. `cluster_id` is the `key` of the cluster's `ClusterIdentity`."""
+    """A user of `shoal login`. `cluster_id` is the `key` of the cluster's `ClusterIdentity`.
+
+    Attributes:
+        addresses: those of the managers, in the order in which commands try them.
+        contacts: the addresses that the cluster last gave. Others were chosen by an admin.
+    """
 
     user: str
     cluster_id: str
-    managers: list[str]
+    port: int
+    addresses: list[str]
+    contacts: list[str] = []
+
+    @property
+    def urls(self) -> list[str]:
+        hosts = (f"[{host}]" if ":" in host else host for host in self.addresses)
+        return [f"tcp://{host}:{self.port}" for host in hosts]
 
     @property
     def entry_id(self) -> str:
@@ -75,7 +87,7 @@ class SavedCluster(Struct, kw_only=True):
     @property
     def manager_urls(self) -> list[str]:
         if self.login is not None:
-            return self.login.managers
+            return self.login.urls
         return [node.url for node in self.candidates if node.is_manager]
 
     def node(self, node_id: str) -> SavedNode | None:

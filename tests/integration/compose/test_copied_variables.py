@@ -2,13 +2,14 @@
 
 import pytest
 
-from manager.apps.api_views.other_apps import apps_with_only_settings
+from manager.apps.api_views.other_apps import apps_with_only_settings, other_folders
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.apps.settings import SecretsChange, VariablesChange
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
-from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.settings_app import ORIGIN, SettingsApp, with_app
 from tests.integration.compose.test_stored_secrets import DEPLOYER
+from tests.integration.compose.test_variable_uses import UNLIMITED
 from tests.integration.compose.test_withheld_variables import (
     SHOP,
     UNPRIVILEGED,
@@ -91,3 +92,28 @@ async def test_mistyped_app_gets_a_hint_and_is_listed_until_it_is_empty(shop: Se
     for change in (VariablesChange(unset=("LOG",)), SecretsChange(remove=("key",))):
         assert (await typo.change(change)).summary.startswith("Removed from shpo")
     assert apps_with_only_settings(shop.cluster.memory, sealer) == []
+
+
+@with_app
+async def test_copy_does_not_suggest_its_source_as_the_target(shop: SettingsApp) -> None:
+    await shop.set(LOG="debug")
+    await shop.deploy(WEB)
+    second = SettingsApp(shop.cluster, "shop2")
+    await second.change(COPY)
+    assert "did you mean" not in second.notices
+
+
+@with_app
+async def test_deployer_s_copy_does_not_reach_a_privileged_service(shop: SettingsApp) -> None:
+    await deployed(shop)
+    await SettingsApp(shop.cluster, "blog").set("vpn", LD_PRELOAD="/x")
+    with acting_as(UNLIMITED), pytest.raises(PermissionDenied, match="reaches service vpn"):
+        await shop.change(VariablesChange(copy_from="blog", no_deploy=True))
+
+
+@with_app
+async def test_limited_user_gets_no_folder_of_another_app(shop: SettingsApp) -> None:
+    await shop.deploy(WEB)
+    assert other_folders(shop.cluster.memory, "staging") == [ORIGIN.directory]
+    with acting_as(Caller(kind=CallerKind.PERSON, name="ann", role="deployer of staging")):
+        assert other_folders(shop.cluster.memory, "staging") == []

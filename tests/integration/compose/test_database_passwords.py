@@ -3,11 +3,21 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.api.apps.editor.compose_files import SourceHandlers
 from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.plan.pipeline import Pipeline
+from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.services import Source
 from shoal.model.api.apps.settings import SecretsChange, VariablesChange
+from shoal.model.errors import PermissionDenied
 from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_stored_secrets import DEPLOYER
+from tests.integration.compose.test_variable_uses import UNLIMITED
+from tests.integration.compose.test_withheld_variables import (
+    ask,
+    nodes_without_volumes_or_images,  # noqa: F401 - a fixture
+)
 
 DATA = "/var/lib/postgresql/data"
 KEEPS = "keeps the old password"
@@ -56,6 +66,8 @@ async def test_secret_is_compared_by_its_content(app: SettingsApp) -> None:
     await app.deploy(FROM_SECRET)
     assert KEEPS not in app.notices
     await app.change(SecretsChange(set={"pw": b"hush-new"}, no_deploy=True))
+    assert KEEPS in app.notices
+    assert app.secrets("db") == {"pw": b"hush-old\n"}
     await app.change(VariablesChange())
     assert "the password in POSTGRES_PASSWORD_FILE changes" in app.notices
     assert "hush" not in app.notices
@@ -71,6 +83,9 @@ async def test_secret_is_compared_by_its_content(app: SettingsApp) -> None:
         ("MARIADB_ROOT_PASSWORD", "/var/lib/mysql", "", "mariadb -u root"),
         ("MONGO_INITDB_ROOT_PASSWORD", "/data/db", "", "mongosh"),
         ("RABBITMQ_DEFAULT_PASS", "/var/lib/rabbitmq", "", "rabbitmqctl"),
+        ("PGDATA: /pg, RABBITMQ_DEFAULT_PASS", "/pg", "", None),
+        ("POSTGRES_PASSWORD", "/db", ", command: --datadir=/db", None),
+        ("MYSQL_ROOT_PASSWORD", "/config", "", None),
         ("POSTGRES_PASSWORD", "/uploads", "", None),
         ("MONGO_INITDB_ROOT_PASSWORD", "/data", "", None),
         ("POSTGRES_PASSWORD", f"{DATA}:ro", "", None),
@@ -108,3 +123,64 @@ async def test_deploy_from_git_gets_a_warning_and_no_risk(app: SettingsApp) -> N
     plan = (await pipeline.plan(replace(intent, is_from_git=True))).plan
     assert not plan.risks
     assert any(KEEPS in warning for warning in plan.warnings)
+
+
+@pytest.mark.parametrize(
+    ("image", "variable", "path"),
+    [
+        ("lscr.io/linuxserver/mariadb", "MYSQL_ROOT_PASSWORD", "/config"),
+        ("bitnami/postgresql", "POSTGRESQL_PASSWORD", "/bitnami"),
+        ("neo4j", "NEO4J_AUTH", "/data"),
+    ],
+)
+def test_image_s_name_tells_a_database_in_a_common_directory(image, variable, path) -> None:
+    async def test(app: SettingsApp) -> None:
+        for password in "ab":
+            await app.deploy(database(f"{variable}: {password}", path).replace("db:1", image))
+        assert KEEPS in app.notices
+
+    with_app(test)()
+
+
+@pytest.mark.parametrize("name", ["MYSQL_ROOT_PASSWORD__FILE", "FILE__MYSQL_ROOT_PASSWORD"])
+def test_other_spellings_of_a_password_s_file_are_followed(name: str) -> None:
+    async def test(app: SettingsApp) -> None:
+        await app.deploy(database("MYSQL_ROOT_PASSWORD: old", "/var/lib/mysql"))
+        await app.set_secret(pw=b"old")
+        await app.deploy(
+            database(f"{name}: /run/secrets/pw", "/var/lib/mysql", ", secrets: [pw]")
+        )
+        assert "password" not in app.notices
+        await app.set_secret(pw=b"new")
+        assert KEEPS in app.notices
+
+    with_app(test)()
+
+
+@with_app
+async def test_no_deploy_warns_only_of_the_password_that_it_stores(app: SettingsApp) -> None:
+    await app.set(PW="hush-old")
+    await app.deploy(FROM_VARIABLE)
+    await app.set(PW="hush-new", no_deploy=True)
+    assert KEEPS in app.notices
+    assert "hush" not in app.notices
+    await app.set(LOG="debug", no_deploy=True)
+    assert KEEPS not in app.notices
+
+
+@pytest.mark.parametrize("caller", [DEPLOYER, UNLIMITED], ids=["of the app", "of all apps"])
+def test_deployer_cannot_test_guesses_of_a_privileged_service_s_secret(caller) -> None:
+    more = ", secrets: [pw], cap_add: [NET_ADMIN]"
+
+    async def test(app: SettingsApp) -> None:
+        await app.set_secret(pw=b"right")
+        await app.deploy(database("POSTGRES_PASSWORD_FILE: /run/secrets/pw", more=more))
+        for guess in ("right", "wrong"):
+            source = Source(text=database(f"POSTGRES_PASSWORD: {guess}", more=more))
+            with acting_as(caller):
+                shown = await ask(app, SourceHandlers, "preview", source)
+                assert isinstance(shown, PermissionDenied)
+                with pytest.raises(PermissionDenied):
+                    await app.set("db", POSTGRES_PASSWORD=guess, no_deploy=True)
+
+    with_app(test)()

@@ -314,8 +314,7 @@ class SourceHandlers:
     async def _preview_spec(self, service: Service, spec: ServiceSpec) -> Preview:
         today, masks = await self._copy(), await self._masks(app_of(service.spec.labels))
         now, ids = self._backend.clock.now(), self._operations.ids
-        sealer = self._operations.sealer
-        shown = await asyncio.to_thread(preview, today, service, spec, now, ids, masks, sealer)
+        shown = await asyncio.to_thread(preview, today, service, spec, now, ids, masks)
         if not shown.changes:
             return shown
         stored = resolved(today, spec, service)

@@ -4,7 +4,6 @@ import asyncio
 import os
 import stat
 from collections.abc import Callable
-from itertools import filterfalse
 from typing import Any
 
 import msgspec
@@ -81,8 +80,17 @@ async def with_missing_folders(
     path = APP_OTHER_FOLDERS.path(app=project.name)
     # COMPAT(peer 0.6): A manager before 0.7 lacks the route, and the warning.
     folders = await get_if_served(client, path, list[str]) or ()
-    missing = await asyncio.to_thread(tuple, filterfalse(os.path.exists, folders))
+    missing = await asyncio.to_thread(tuple, filter(_is_gone, folders))
     return msgspec.structs.replace(request, missing_folders=missing)
+
+
+def _is_gone(folder: str) -> bool:
+    """A folder in another user's private home may still exist."""
+    try:
+        os.stat(folder)
+    except (OSError, ValueError) as error:
+        return isinstance(error, FileNotFoundError)
+    return False
 
 
 def check_size(request: DeployRequest) -> None:

@@ -123,7 +123,7 @@ async def test_progress_of_a_rollout_is_no_input_of_a_plan(shop: AppCluster) -> 
 
 @simulated
 async def test_removal_names_the_images_tokens_and_backups_that_stay(shop: AppCluster) -> None:
-    await shop.deploy(SHOP)
+    await shop.deploy({"services": {"db": {"image": "db"}, "web": {"image": "shop-web"}}})
     holders = [
         AppUser(
             id=AppUser.id_for(name),
@@ -144,11 +144,13 @@ async def test_removal_names_the_images_tokens_and_backups_that_stay(shop: AppCl
     for record in (*holders, backup):
         await shop.manager.write(Create(record))
     images, tokens, users, backups = (await shop.remover.remove()).kept_others
-    assert images.startswith("image db")
+    assert images.startswith("image shop-web:latest on")
     assert tokens.startswith("token ci,")
     assert users.startswith("the rights of user ann,")
     assert "`shoal app backups --app shop`" in backups
     assert len(shop.memory.all_keyed(AppUser)) == 3
     await shop.deploy(SHOP)
     with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role="deployer of shop")):
-        assert "ann" not in " ".join(kept_others(shop.memory, "shop"))
+        assert "ann" not in " ".join(
+            kept_others(shop.memory, shop.manager.operations.sealer, "shop")
+        )

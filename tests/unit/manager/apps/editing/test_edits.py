@@ -333,3 +333,19 @@ async def test_edit_keeps_the_network_of_a_sidecar(
     assert [(change["Name"], change["Fields"]) for change in changes] == [
         ("client", ["replicas"])
     ]
+
+
+async def test_preview_does_not_confirm_a_guess_of_a_secret(client: Client) -> None:
+    """A preview checks no rights, so its user may be unable to read the secret."""
+    await create(client)
+    await client.ask("POST", "/secrets/create", {"Name": "pw", "Data": "cmlnaHQ="})
+    entry = "POSTGRES_PASSWORD_FILE: /run/secrets/pw"
+    text = (
+        f"services:\n  web: {{image: 'app:1', environment: {{{entry}}}, secrets: [pw],"
+        " volumes: ['/srv/db:/var/lib/postgresql/data']}\nsecrets: {pw: {external: true}}\n"
+    )
+    await send(client, await preview(client, WEB, "", text))
+    for guess in ("right", "wrong"):
+        shown = await preview(client, WEB, entry, f"POSTGRES_PASSWORD: {guess}")
+        assert [risk["Kind"] for risk in shown["Risks"]] == ["database-password"]
+    assert not (await preview(client, WEB, "app:1", "app:2"))["Risks"]
