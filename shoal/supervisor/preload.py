@@ -69,6 +69,7 @@ SHARED_MODULES = (
     "shoal.model.api.charts",
     "shoal.model.api.host_usage",
     "shoal.model.api.metrics",
+    "shoal.model.api.node_checks.host_paths",
     "shoal.model.api.quorum",
     "shoal.model.api.reboots",
     "shoal.model.api.repositories",

@@ -152,3 +152,21 @@ def test_renamed_folder_is_warned_of_and_a_copied_one_is_not(cluster: Cluster, t
         assert f"its folder {original} is gone" in shell.run("deploy", status=1, typed="n\n")
     finally:
         shell.run(f"rm {APP} --volumes --yes")
+
+
+@pytest.mark.release
+def test_password_warning_precedes_the_rollout_without_a_terminal(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    shell = Shell(cluster, tmp_path)
+    shell.write(volumes=["data:/var/lib/postgresql/data"], environment=["POSTGRES_PASSWORD"])
+    shell.run("env set POSTGRES_PASSWORD=old")
+    try:
+        shell.run("deploy")
+        before, after = shell.run("env set POSTGRES_PASSWORD=new").split(
+            "keeps the old password"
+        )
+        assert "Deployed" in after
+        assert "Updat" not in before
+    finally:
+        shell.run(f"rm {APP} --volumes --yes")

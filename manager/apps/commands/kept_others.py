@@ -1,4 +1,4 @@
-"""Names what outlives an app besides its data: images, tokens, grants and backups. Pure."""
+"""Names the images, logs, tokens, grants and backups that outlive an app. Pure."""
 
 from collections.abc import Iterable, Iterator
 from shlex import quote
@@ -30,6 +30,8 @@ def kept_others(view: View, sealer: Sealer, app: str) -> Iterator[str]:
             f" {'it' if len(images) == 1 else 'them'}, until an admin runs"
             " `shoal node prune NODE`"
         )
+    if view.services_of_app(app):
+        yield "the logs of its tasks on their nodes, for up to 7 days"
     if not caller_is_limited():  # only admins may list users and tokens
         yield from _rights(view, app)
     if (record := grants_of(view, app)) is not None and record.grants:

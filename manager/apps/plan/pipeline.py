@@ -58,6 +58,7 @@ from manager.apps.plan.privileges import (
     check_privileges,
     sources_of_deployer,
 )
+from manager.apps.plan.renamed_app import naming_earlier_app
 from manager.apps.plan.risk_confirmation import identified
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
@@ -245,7 +246,8 @@ class Pipeline:
         notices = check_ingress_ports(view, target, is_admin=not caller_is_limited())
         is_denied = partial(needs_admin, operations.checks, view, untrusted=target.untrusted)
         sealer, ids = operations.sealer, operations.ids
-        plan = Planner(view, state, target, sealer, now, ids, is_denied).plan()
+        with naming_earlier_app(view, target.deploy):
+            plan = Planner(view, state, target, sealer, now, ids, is_denied).plan()
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)

@@ -1,6 +1,8 @@
 """Warns when a project is deployed under a new name, which leaves its data behind. Pure."""
 
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from typing import NamedTuple
 
 from manager.apps.history.source_history import app_files
 from manager.apps.intents.kinds import Deploy
@@ -10,12 +12,14 @@ from manager.store.encryption import Sealer
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.volume_backups import app_command
-from shoal.model.apps.records import AppOrigin
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskKind, RiskyChange
+from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.defaults import mounts_in
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import REVIEW_LABEL
 from shoal.model.objects import Service
@@ -25,50 +29,74 @@ from shoal.model.volumes.data_mounts import data_mounts
 _APPS_SHOWN, _VOLUMES_SHOWN = 3, 10
 
 
+class _EarlierApp(NamedTuple):
+    name: str
+    origin: ProjectOrigin
+    is_same_project: bool
+    volumes: list[str]
+
+    @property
+    def advice(self) -> str:
+        cause = f"this project is already deployed as app {self.name}"
+        if not self.is_same_project:
+            cause = (
+                f"app {self.name} has the same Compose file, and its folder"
+                f" {self.origin.directory} is gone, so it may have been renamed"
+            )
+        return f"{cause}. To update that app, deploy with --app {self.name}"
+
+
 def rename_risks(
     view: View, deploy: Deploy, specs: Sequence[ServiceSpec]
 ) -> Iterator[RiskyChange]:
     """Yield a risk for the oldest apps with data that a new app's project was deployed as."""
+    app = deploy.app.name
+    for earlier in _earlier_apps(view, deploy, specs):
+        old, volumes = earlier.name, earlier.volumes
+        names = f"volume{'s' * (len(volumes) > 1)} {first_names(volumes, _VOLUMES_SHOWN)}"
+        sentences = [earlier.advice, f"{app} is a new app, without the data in {names}"]
+        if earlier.is_same_project:
+            sentences.append(f"For a staging copy, go on: {old} keeps running")
+        if view.keyed(AppSettings, app) is None:
+            command = f"shoal env copy --from {old} --app {app}"
+            sentences.append(f"`{command}` copies the variables, but no secrets")
+        sentences.append(f"To copy the data after this deploy, {_way_to_copy(view, old, app)}")
+        sentences.append(f"What {old} writes after that backup is not copied")
+        yield RiskyChange(kind=RiskKind.APP_RENAMED, service="", message=". ".join(sentences))
+
+
+@contextmanager
+def naming_earlier_app(view: View, deploy: Deploy | None) -> Iterator[None]:
+    """Add the old name to a refused plan, since the new app lacks the old one's secrets."""
+    try:
+        yield
+    except InvalidArgument as error:
+        specs = [one.spec for one in deploy.app.services.values()] if deploy else []
+        for earlier in _earlier_apps(view, deploy, specs) if deploy else ():
+            noted = InvalidArgument(f"{error}. Note that {earlier.advice}")
+            raise noted.with_code(error.code) from error
+        raise
+
+
+def _earlier_apps(
+    view: View, deploy: Deploy, specs: Sequence[ServiceSpec]
+) -> list[_EarlierApp]:
     app, origin = deploy.app.name, deploy.origin
     if (
         origin is None
         or view.services_of_app(app)
         or any(REVIEW_LABEL in s.labels for s in specs)
     ):
-        return
+        return []
     # The checkout of every deploy from git is gone after its job.
     moved_from = frozenset() if deploy.is_from_git else deploy.moved_from
-    found = [
-        (old, record.origin, volumes)
+    return [
+        _EarlierApp(old, record.origin, is_same, volumes)
         for record in sorted(view.all_keyed(AppOrigin), key=lambda record: record.created_at)
         if caller_sees(old := record.id.partition("/")[2]) and not is_review_app(view, old)
-        if record.origin.is_same_project(origin) or old in moved_from
+        if (is_same := record.origin.is_same_project(origin)) or old in moved_from
         if (volumes := _left_behind(view, old, app, specs))
-    ]
-    for old, old_origin, volumes in found[:_APPS_SHOWN]:
-        names = f"volume{'s' * (len(volumes) > 1)} {first_names(volumes, _VOLUMES_SHOWN)}"
-        if origin.is_same_project(old_origin):
-            cause = f"this project is already deployed as app {old}"
-            purpose = f"For a staging copy, go on: {old} keeps running. "
-        else:
-            cause = (
-                f"app {old} has the same Compose file, and its folder {old_origin.directory} is"
-                " gone, so it may have been renamed"
-            )
-            purpose = ""
-        yield RiskyChange(
-            kind=RiskKind.APP_RENAMED,
-            service="",
-            message=(
-                f"{cause}. {app} is a new app: it starts without the data in {names}, and"
-                f" without the variables and secrets of {old}. To update {old} instead, deploy"
-                f" with --name {old}. {purpose}`shoal env copy --from {old} --app {app}`"
-                " copies the variables. To copy the data after this deploy,"
-                f" {_way_to_copy(view, old, app)}. What"
-                f" {old} writes after that backup is not copied. Do not remove {old} with"
-                " --volumes while you need its data"
-            ),
-        )
+    ][:_APPS_SHOWN]
 
 
 def apps_moved_from(view: View, sealer: Sealer, request: DeployRequest) -> frozenset[str]:

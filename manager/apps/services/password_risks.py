@@ -17,8 +17,9 @@ from manager.apps.services.spec_entries import container_of
 from manager.operations.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.warnings import password_warning
 from shoal.model.host_paths import is_within
 from shoal.model.ids import ConfigID, SecretID
 from shoal.model.objects import Service
@@ -48,7 +49,9 @@ def password_risks(
         if not old_value and unused_data(before, [old], old.created_at).is_all:
             continue
         text = _change(account, name, old.spec) if value else _removal(account, old_name)
-        yield service_risk(RiskKind.DATABASE_PASSWORD, spec, text)
+        key = short_name(spec)
+        message = password_warning(key, text)
+        yield RiskyChange(kind=RiskKind.DATABASE_PASSWORD, service=key, message=message)
 
 
 def database_accounts(view: View, old: Service, spec: ServiceSpec) -> Iterator[InitialPassword]:
@@ -124,7 +127,7 @@ def _change(account: InitialPassword, name: str, running: ServiceSpec) -> str:
         f"the password in {name} changes, but {account.product} reads it only when it creates"
         " its data. It keeps the old password, and refuses clients that get the new one. Unless"
         f" it has the new one already: (1) run `{_client_command(account, running)}`; (2)"
-        f" {account.action}; (3) repeat this change, so that all services get it"
+        f" {account.action}; (3) make this change, unless it is deployed already"
     )
 
 

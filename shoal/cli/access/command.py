@@ -238,7 +238,8 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     for name in arguments.names:
         await client.send("DELETE", USER_REMOVE.path(name=name))
-        print(name)
+        print(name, flush=True)
+    print("Revoked: their logins, certificates and sessions no longer work.", file=sys.stderr)
     return 0
 
 

@@ -37,7 +37,7 @@ from shoal.model.api.routes.shoal_routes import (
     APP_STOP,
 )
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
-from shoal.model.apps.warnings import is_downtime, is_warning, warning_of
+from shoal.model.apps.warnings import comes_first, is_warning, warning_of
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 
 _WARN_FIRST = (APP_STOP, APP_RESTART, APP_SCALE)
@@ -241,7 +241,7 @@ class RolloutClient:
                     display.update(event.progress)
                     if event.progress.kind in ("backup", "data") and not event.progress.done:
                         copies.is_wanted.set()
-                if is_downtime(event.notice):
+                if comes_first(event.notice):
                     current_result().warnings.append(warning_of(event.notice))
                     display.note(event.notice)
                 elif is_warning(event.notice) and route not in _WARN_FIRST:

@@ -118,9 +118,9 @@ def _no_manager(endpoint: TokenEndpoint, search: _Search) -> ClusterError:
     if search.is_rejected:
         return Unauthenticated(f"{subject} was revoked: {endpoint.source.if_invalid}")
     remedy = (
-        "The port must be open in the firewall. Managers close it when the last user or token"
-        " is revoked and the dashboard is off. If their addresses have changed,"
-        f" {endpoint.source.if_moved}."
+        "It may have been revoked, so ask an admin: managers close this port when the last user"
+        " or token is revoked and the dashboard is off. Otherwise, check that the port is open"
+        f" in the firewall. If managers have other addresses now, {endpoint.source.if_moved}."
     )
     problem = f"no manager is available for {subject}:"
     return Unavailable("\n  ".join([problem, *search.failures, remedy]))

@@ -13,6 +13,7 @@ from typing_extensions import override
 
 _PREFIX = "warning: "
 _DOWNTIME = "downtime: "
+_PASSWORD = "database password: "  # noqa: S105 - a heading
 
 
 class Notice(NamedTuple):
@@ -43,6 +44,16 @@ def downtime_warning(service: str, gap: str) -> str:
 def is_downtime(notice: str) -> bool:
     """Whether a warning announces downtime. Clients print those before the change begins."""
     return notice.startswith(_PREFIX + _DOWNTIME)
+
+
+def password_warning(service: str, text: str) -> str:
+    """Return the warning that a database will not notice the change of its password."""
+    return f"{_PASSWORD}service {service}: {text}"
+
+
+def comes_first(notice: str) -> bool:
+    """Whether clients print a warning before a change's progress, and not after its result."""
+    return is_downtime(notice) or notice.startswith(_PREFIX + _PASSWORD)
 
 
 def warning_of(notice: str) -> str:

@@ -17,6 +17,7 @@ from tests.integration.compose.test_withheld_variables import (
     deployed,
     nodes_without_volumes_or_images,  # noqa: F401 - a fixture
 )
+from tests.unit.manager.apps.plan.test_risks import database
 
 COPY = VariablesChange(copy_from="shop", no_deploy=True)
 
@@ -117,3 +118,12 @@ async def test_limited_user_gets_no_folder_of_another_app(shop: SettingsApp) -> 
     assert other_folders(shop.cluster.memory, "staging") == [ORIGIN.directory]
     with acting_as(Caller(kind=CallerKind.PERSON, name="ann", role="deployer of staging")):
         assert other_folders(shop.cluster.memory, "staging") == []
+
+
+@with_app
+async def test_warning_for_a_new_app_does_not_advise_a_second_copy(shop: SettingsApp) -> None:
+    await shop.cluster.deploy(database(), "old", origin=ORIGIN)
+    await SettingsApp(shop.cluster, "old").set(LOG="debug")
+    await shop.change(VariablesChange(copy_from="old", no_deploy=True))
+    (risk,) = await shop.cluster.risks(database(), origin=ORIGIN)
+    assert "variables" not in risk

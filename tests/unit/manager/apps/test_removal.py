@@ -143,8 +143,9 @@ async def test_removal_names_the_images_tokens_and_backups_that_stay(shop: AppCl
     )
     for record in (*holders, backup):
         await shop.manager.write(Create(record))
-    images, tokens, users, backups = (await shop.remover.remove()).kept_others
+    images, logs, tokens, users, backups = (await shop.remover.remove()).kept_others
     assert images.startswith("image shop-web:latest on")
+    assert logs.startswith("the logs")
     assert tokens.startswith("token ci,")
     assert users.startswith("the rights of user ann,")
     assert "`shoal app backups --app shop`" in backups

@@ -1,5 +1,7 @@
 """A project that is deployed under a new name."""
 
+import pytest
+
 from manager.apps.api_views.other_apps import other_folders
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
@@ -8,6 +10,7 @@ from shoal.model.apps.records import ProjectOrigin
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Create
 from shoal.model.cluster_backups import SCHEDULED
+from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.plan.test_risks import database
 
@@ -18,7 +21,7 @@ HERE = ProjectOrigin(directory="/project")
 async def test_new_name_is_risky_once_and_names_what_stays_behind(shop: AppCluster) -> None:
     await shop.deploy(database(), "old", origin=HERE)
     (risk,) = await shop.risks(database(), origin=HERE)
-    for words in ("as app old", "volume old_data", "--name old", "shoal volume restore"):
+    for words in ("as app old", "volume old_data", "--app old.", "shoal volume restore"):
         assert words in risk
     other_services = database() | {"services": {"store": database()["services"]["db"]}}
     assert await shop.risks(other_services, origin=HERE)
@@ -74,3 +77,11 @@ async def test_renamed_folder_is_risky_if_it_is_gone_and_has_the_same_file(shop:
     assert "volume old_data" in risk
     assert not await shop.risks(database(), **folder("/shop"), missing_folders=("/other",))
     assert not await shop.risks(database(), **folder("/shop", "#"), missing_folders=("/old",))
+
+
+@simulated
+async def test_missing_secret_of_a_new_name_points_to_the_old_app(shop: AppCluster) -> None:
+    await shop.deploy(database(), "old", origin=HERE)
+    document = database(secrets=[{"source": "pw"}]) | {"secrets": {"pw": {"external": True}}}
+    with pytest.raises(InvalidArgument, match=r"(?s)secret pw.*deploy with --app old"):
+        await shop.deploy(document, origin=HERE)
