@@ -353,3 +353,12 @@ def unknown_label(name: str, known: Collection[str], prefix: str = PREFIX) -> st
     keys = (label.removeprefix(prefix) for label in known if label.startswith(prefix))
     hint = did_you_mean(name.removeprefix(prefix), keys, prefix)
     return f"unknown label: {hint or ', '.join(known)}"
+
+
+def label_with_other_prefix(name: str) -> str:
+    """Return the service label that a foreign one is, but for a slip in `shoal.`; else ""."""
+    prefix, _, rest = name.removeprefix("io.").partition(".")
+    meant = PREFIX + rest
+    is_known = meant in OF_SERVICES or meant.startswith(run_options.PREFIX)
+    is_near = is_known and did_you_mean(prefix, [PREFIX.removesuffix(".")])
+    return meant if is_near and meant != name else ""

@@ -50,7 +50,7 @@ NO_DECISIONS = {
         "shoal/common/masked_text.py",
     ),
     "it only avoids printing the same words twice": (
-        "shoal/cli/apps/progress/plain_lines.py",
+        "shoal/cli/apps/progress/plain_lines.py:_without_counts",
         "shoal/cli/backup/replicated_volumes.py:_wait_for",
         "shoal/cli/cluster/progress.py:about",
         "shoal/model/formats/wording.py:with_suggestion",

@@ -123,6 +123,7 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
                 nodes=(answer.node,),
                 detail=volume["Driver"],
                 driver=volume["Driver"],
+                mounts_device=_mounts_device(volume.get("Options") or {}),
                 size=sizes.get(name),
                 created_at=_time(created),
                 app=(volume.get("Labels") or {}).get(APP_LABEL, ""),
@@ -130,6 +131,10 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
                 state=OUTDATED if (answer.node, name) in outdated else "",
             )
             yield users.of(item, item.nodes, name)
+
+
+def _mounts_device(options: Mapping[str, str]) -> bool:
+    return bool(options.get("device")) and options.get("type") not in ("tmpfs", "ramfs")
 
 
 def _reported_volumes(view: View, nodes: Iterable[Node]) -> Iterator[InventoryItem]:

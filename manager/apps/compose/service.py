@@ -28,7 +28,7 @@ from shoal.model.defaults import is_job
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.services.endpoint_options import has_fixed_address
-from shoal.model.shoal_labels import ALIASES, OVERLAP, UPDATE_SCHEDULE
+from shoal.model.shoal_labels import ALIASES, OVERLAP, UPDATE_SCHEDULE, label_with_other_prefix
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import EndpointSpec, ServiceSpec
@@ -233,6 +233,9 @@ def _tagged(given: Element, image: str) -> str:
 
 def _labels(document: Document, given: Element, derived: Mapping[str, str]) -> dict[str, str]:
     labels = document.labels(given)
+    for name, label in given.entries().items():
+        if meant := label_with_other_prefix(name):
+            label.notice(f"has no effect in Shoal; did you mean {meant}?")
     for name, value in derived.items():
         if value and labels.setdefault(name, value) != value:
             given[name].refuse(f"other elements make this {value!r}: remove the label")

@@ -8,6 +8,7 @@ from shlex import quote
 
 from msgspec.structs import replace
 
+from manager.apps.plan.reruns import Reruns
 from manager.apps.render.target import Target
 from manager.apps.services.spec_entries import container_of
 from manager.orchestration.tasks.readiness import finished_run
@@ -31,7 +32,7 @@ _ADDED_LABELS = (JOB_SCHEDULE, REBALANCE, SHARE_VOLUMES)
 
 
 def stays_ended(
-    view: View, target: Target, spec: ServiceSpec, present: Service
+    view: View, target: Target, reruns: Reruns, spec: ServiceSpec, present: Service
 ) -> tuple[bool, str]:
     """Return whether the deploy keeps the present spec in place of `spec`, and a notice."""
     is_waiting = job_schedule(present.spec) == AT_UPDATES
@@ -40,30 +41,37 @@ def stays_ended(
         return False, ""
     if not (is_older(view, present) and (is_waiting or finished_run(view, present))):
         return False, ""
-    if not is_written_by_cli(view, present):
+    if not is_written_by_cli(view, present) or reruns.is_due(spec.name):
         return False, ""
-    key, (old, new) = short_name(spec), _comparable(present.spec, spec)
+    # The import stores a digest, unless it has not found the image. A build gives a new one.
+    is_built = target.deploy is not None and spec.name in target.deploy.built
+    is_image_unknown = is_waiting and "@" not in image_of(present.spec) and not is_built
+    old, new = _comparable(present.spec, spec, has_digests=not is_image_unknown)
+    key, because = short_name(spec), ""
     if not is_same_spec(old, new):
-        fields = ", ".join(differing_fields(old, new))
-        said = (
-            f"{key} had ended in the Swarm, and runs again, because this changes its {fields}"
-        )
-        return False, said if is_waiting else ""
-    if ruling(view, replace(present, spec=spec), Occasion.DEPLOY).runs:
-        said = f"{key} had ended in the Swarm, and starts again, because it is a server"
-        return False, said if is_waiting else ""
-    said = (
-        f"{key} had ended in the Swarm and is unchanged, so it does not run again. To run it"
-        f" once, use {command_for('run', spec)}; to deploy it, `shoal deploy {quote(key)}`"
+        because = f"this changes its {', '.join(differing_fields(old, new))}"
+    elif ruling(view, replace(present, spec=spec), Occasion.DEPLOY).runs:
+        because = "it is a server"
+    elif is_waiting:
+        because = reruns.emptied_data(present)
+    if not is_waiting:  # `Reruns` tells of it
+        return not because, ""
+    if because:
+        return False, f"{key} had ended in the Swarm, and runs again, because {because}"
+    doubt = " Shoal cannot tell whether its image has changed." if is_image_unknown else ""
+    return True, (
+        f"{key} had ended in the Swarm and is unchanged, so it does not run again.{doubt}"
+        f" To run it once, use {command_for('run', spec)}; to deploy it,"
+        f" `shoal deploy {quote(key)}`"
     )
-    return True, said if is_waiting else ""  # `Reruns` tells of the others
 
 
-def _comparable(present: ServiceSpec, wanted: ServiceSpec) -> tuple[ServiceSpec, ServiceSpec]:
+def _comparable(
+    present: ServiceSpec, wanted: ServiceSpec, *, has_digests: bool
+) -> tuple[ServiceSpec, ServiceSpec]:
     """Return both specs without what the import, the Swarm or a deploy has filled in."""
     if is_job(present) and not is_job(wanted):
         wanted = replace(wanted, mode=job_mode(wanted.mode))
-    has_digests = all("@" in image_of(spec) for spec in (present, wanted))
     has_update_config = wanted.update_config is not None and not is_job(present)
 
     def plain(spec: ServiceSpec) -> ServiceSpec:

@@ -372,8 +372,10 @@ class Planner:
         target = self._target
         if not target.deploy or isinstance(target.intent, Restore):
             return False
-        stays, self._ended_notices[spec.name] = stays_ended(self._view, target, spec, before)
-        return stays and not self._reruns.is_due(spec.name)
+        stays, self._ended_notices[spec.name] = stays_ended(
+            self._view, target, self._reruns, spec, before
+        )
+        return stays
 
     def _check_schedules(self, spec: ServiceSpec, before: Service | None) -> None:
         if not isinstance(self._target.intent, Restore):  # a backup's specs are not new

@@ -61,6 +61,11 @@ class Reruns:
         occasion = self._occasion(job) if job is not None else None
         return job is not None and occasion is not None and not self._why_not(job, occasion)
 
+    def emptied_data(self, job: Service) -> str:
+        """Say which data is new, if the job is a migration that has none other; else ""."""
+        data = self._new_data(job)
+        return data.description if self._is_migration(job, data) else ""
+
     def uncovered(self) -> Iterator[AppService]:
         """Yield the due jobs that the command does not cover. Plan each before the next."""
         for name, job in self._jobs.items():
@@ -135,7 +140,7 @@ class Reruns:
     def _occasion(self, job: Service) -> Occasion | None:
         """Return what the command does around a finished job, if it does anything."""
         name, data = job.spec.name, self._new_data(job)
-        if data.is_all and self._is_migration(job, data):
+        if self._is_migration(job, data):
             return Occasion.EMPTIED_DATA
         is_replaced = bool(self._replaced(name))
         if name in self._asked_for and (is_replaced or self._has_missed_replacement(job)):
@@ -167,7 +172,9 @@ class Reruns:
         return found
 
     def _is_migration(self, job: Service, data: NewData) -> bool:
-        """Whether a service awaits the job, and this deploy starts the owners of its data."""
+        """Whether a service awaits the job, and this deploy starts all its data anew."""
+        if not data.is_all:
+            return False
         target = self._target
         is_awaited = any(
             wait.service == job.spec.name and wait.condition is Condition.COMPLETED

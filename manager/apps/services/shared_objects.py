@@ -26,7 +26,6 @@ from shoal.model.objects import Config, Network, Secret
 from shoal.model.spec.network import (
     ENABLE_IPV4,
     ENABLE_IPV6,
-    VXLAN_IDS,
     IPAMConfig,
     NetworkSpec,
     with_ipv6_option,
@@ -34,7 +33,7 @@ from shoal.model.spec.network import (
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.validate.network import check_network
 
-_OPTIONS_OF_SWARM = (ENABLE_IPV4, ENABLE_IPV6, VXLAN_IDS)
+_OPTIONS_OF_SWARM = (ENABLE_IPV4, ENABLE_IPV6)
 
 
 class Payloads(NamedTuple):
@@ -76,9 +75,8 @@ def _with_chosen_values(spec: NetworkSpec, present: NetworkSpec) -> NetworkSpec:
     Docker's API does not tell them from a user's, so an imported network has them in its spec.
     A subnet from there always has a gateway.
     """
-    options = {k: v for k, v in spec.options.items() if k not in _OPTIONS_OF_SWARM}
-    if options == {k: v for k, v in present.options.items() if k not in _OPTIONS_OF_SWARM}:
-        spec = replace(spec, options=present.options)
+    chosen = {key: value for key, value in present.options.items() if key in _OPTIONS_OF_SWARM}
+    spec = replace(spec, options={**chosen, **spec.options})
     wanted = {config.subnet: config for config in spec.ipam.config if config != IPAMConfig()}
     families = {":" in subnet for subnet in wanted}
     for config in present.ipam.config:

@@ -21,7 +21,6 @@ from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.apps.records import ExternalVolumes
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.changes import Change
-from shoal.model.container import DriverConfig
 from shoal.model.errors import ClusterError, Conflict, NotFound
 from shoal.model.git.grants import GitGrants
 from shoal.model.git.sources import TOKEN_PREFIX
@@ -60,11 +59,6 @@ class AppVolumes:
         recorded = self._record.names if self._record is not None else ()
         self._external = {*is_own, *recorded} - self._own
         self._once_own = {name for spec in history for name in _own_volumes(app, spec)}
-        self._drivers = {
-            mount.source: mount.volume_options and mount.volume_options.driver_config
-            for spec in (*history, *(service.spec for service in services))
-            for mount in volume_mounts(spec)
-        }
         self._granted = _possibly_granted(view, app, versions)
         self.anonymous = {
             name: f"it is the anonymous volume of {short_name(service.spec)} at {path} on"
@@ -110,7 +104,7 @@ class AppVolumes:
                 copies = item.replication.copies if item.replication is not None else ()
                 hosts = " and ".join(copy.hostname for copy in copies) or item.hostname
                 deleted.append(f"{item.name} on {hosts}")
-                if fate := self._fate_of_files(item):
+                if fate := _fate_of_files(item):
                     outside[deleted[-1]] = fate
         notes |= {name: "; ".join(failures) for name, failures in left.items()}
         return replace(
@@ -121,16 +115,6 @@ class AppVolumes:
             volume_notes=notes,
             is_incomplete=bool(left),
         )
-
-    def _fate_of_files(self, item: InventoryItem) -> str:
-        """Say what a removal does to files that are not in the volume's own directory."""
-        if is_volume_plugin(item.driver):
-            return f"its plugin {item.driver} decides whether its files stay"
-        drivers = (one for name, one in self._drivers.items() if may_be_same(name, item.name))
-        options = (next(drivers, None) or DriverConfig()).options
-        if not options.get("device") or options.get("type") in ("tmpfs", "ramfs"):
-            return ""
-        return "its files stay on the share, device or host path that it mounts"
 
     def _why_spared(self, item: InventoryItem) -> str:
         if item.name in self._external:
@@ -214,3 +198,12 @@ def _ownership(app: str, specs: Iterable[ServiceSpec]) -> dict[str, bool]:
         for name in named_volumes(spec):
             found[name] = found.get(name, True) and name in own
     return found
+
+
+def _fate_of_files(item: InventoryItem) -> str:
+    """Say what a removal does to files that are not in the volume's own directory."""
+    if is_volume_plugin(item.driver):
+        return f"its plugin {item.driver} decides whether its files stay"
+    if item.mounts_device:
+        return "its files stay on the share, device or host path that it mounts"
+    return ""

@@ -4,7 +4,14 @@ from collections.abc import Iterable, Iterator, Set
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.migrate.groups import Group, Member, Needs, is_stopped
-from shoal.cli.migrate.inventory import Inventory, Node, container_of, has_ended, placement_of
+from shoal.cli.migrate.inventory import (
+    Inventory,
+    Node,
+    container_of,
+    has_ended,
+    last_states,
+    placement_of,
+)
 from shoal.cli.migrate.progress import NOWHERE, VolumeCopy
 from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import (
@@ -157,6 +164,7 @@ def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
     yield from volume_warnings(member.spec)
     yield from hidden_client_warnings(member.spec)
     yield from _second_runs(survey, member)
+    yield from _unfinished_work(survey, member)
     yield from _changed_constraints(member)
     kept = ingress_ports(member.progress.ports) if is_job(member.spec) else ()
     for ports in with_ranges(f"port {p.published_port}/{protocol_of(p)}" for p in kept):
@@ -213,6 +221,17 @@ def _second_runs(survey: Survey, member: Member) -> Iterator[str]:
         yield (
             f"has the restart condition {condition.value}, and starts again in Shoal. If it is"
             " meant to run once, wait until it has finished"
+        )
+
+
+def _unfinished_work(survey: Survey, member: Member) -> Iterator[str]:
+    """A deploy takes the job that such a service becomes for a completed one."""
+    states = set(last_states(survey.swarm, member.old)) - {"complete"}
+    if member.progress.has_ended and states:
+        yield (
+            f"has not completed in the Swarm (its last task is {min(states)}), and neither the"
+            " import nor a deploy of the unchanged file runs it. If it is needed, name it in"
+            " `shoal deploy`"
         )
 
 

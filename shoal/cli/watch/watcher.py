@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from shoal.cli.build.planning import SharedBuild, plan_builds, shared_builds
 from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import files_for_manager
@@ -22,6 +23,8 @@ from shoal.model.errors import ClusterError, Unavailable
 
 _Files = Mapping[Rule, Snapshot]
 _PAUSE_SECONDS, _REPLICAS_SECONDS = 0.25, 2.0
+_PEERS_SECONDS = 3 * _PAUSE_SECONDS
+"""In this time, the other services of a build notice the same change."""
 _PAUSE_PER_SCAN = 4
 """Large trees are polled less often, to use at most a fifth of a CPU."""
 
@@ -55,19 +58,38 @@ async def watch(
     """Apply the rules until cancelled. Errors are printed and watching continues."""
     for rule in rules:
         say(f"Watching {rule.path} for {rule.service}: {_describe(rule)}")
-    deploying = asyncio.Lock()
-
-    async def one_at_a_time(changed: Project, services: Sequence[str]) -> None:
-        async with deploying:
-            await deployment.redeploy(changed, services)
-
+    names = list(dict.fromkeys(rule.service for rule in rules))
+    built = [name for name in names if "build" in project.services[name]]
+    queue = _DeployQueue(deployment, shared_builds(plan_builds(project, built)))
     async with asyncio.TaskGroup() as group:
-        for name in dict.fromkeys(rule.service for rule in rules):
+        for name in names:
             own = [rule for rule in rules if rule.service == name]
             watcher = ServiceWatcher(
-                client, project, own, Deployment(one_at_a_time, deployment.running), say
+                client, project, own, Deployment(queue.redeploy, deployment.running), say
             )
             group.create_task(watcher.run(), name=f"watch {name}")
+
+
+class _DeployQueue:
+    """Runs one deploy at a time. Changed services that share a build are deployed together."""
+
+    def __init__(self, deployment: Deployment, builds: Sequence[SharedBuild]) -> None:
+        self._deployment = deployment
+        self._peers = {name: build.services for build in builds for name in build.services}
+        self._deploying = asyncio.Lock()
+        self._waiting: dict[str, Project] = {}  # the one with the newest files is last
+
+    async def redeploy(self, changed: Project, services: Sequence[str]) -> None:
+        self._waiting |= dict.fromkeys(services, changed)
+        peers = {peer for name in services for peer in self._peers.get(name, (name,))}
+        async with self._deploying:
+            if self._waiting.keys().isdisjoint(services):  # the deploy of a peer had them
+                return
+            if not peers <= self._waiting.keys():
+                await asyncio.sleep(_PEERS_SECONDS)
+            names = [name for name in self._waiting if name in peers]
+            projects = [self._waiting.pop(name) for name in names]
+            await self._deployment.redeploy(projects[-1], names)
 
 
 def _describe(rule: Rule) -> str:

@@ -88,6 +88,8 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
         nodes: ids of the hosts that have it; none if it belongs to the cluster.
         detail: such as driver and subnets.
         driver: of a volume whose node has responded.
+        mounts_device: on its node, the volume is a share, a device or a host path. A spec
+            cannot tell that, because a volume that exists keeps its options.
         containers: the standalone containers that use it.
         app: the app that has created a volume; empty for external volumes.
         hostname: the name of a volume's node.
@@ -111,6 +113,7 @@ class InventoryItem(FullJSON, frozen=True, kw_only=True):
     state: str = ""
     replication: ReplicatedVolumeStatus | None = None
     driver: str = ""
+    mounts_device: bool = False
 
 
 class Inventory(FullJSON, frozen=True, kw_only=True):

@@ -96,6 +96,31 @@ async def test_a_change_during_the_first_deploy_is_deployed(
         task.cancel()
 
 
+async def test_services_with_one_build_are_deployed_together(tmp_path: Path) -> None:
+    develop = "develop: {watch: [{path: code, action: rebuild}]}"
+    builds = {"a": ".", "b": ".", "c": ".", "other": "{context: ., target: other}"}
+    services = ", ".join(f"{key}: {{build: {one}, {develop}}}" for key, one in builds.items())
+    project = project_of(tmp_path, {"compose.yaml": f"services: {{{services}}}", "code": "old"})
+    rules = watch_rules(project, builds)
+    write_files(tmp_path, {"code": "newer"})
+    deployed: asyncio.Queue[list[str]] = asyncio.Queue()
+
+    async def redeploy(changed: Project, services: Sequence[str]) -> None:
+        deployed.put_nowait(sorted(services))
+
+    async def running(name: str) -> Running:
+        return Running("image", {})
+
+    client = Client("unused", str(tmp_path / "unused"))
+    async with contextlib.aclosing(client), asyncio.TaskGroup() as group:
+        task = group.create_task(
+            watch(client, project, rules, Deployment(redeploy, running), print)
+        )
+        deploys = [await deployed.get(), await deployed.get()]
+        task.cancel()
+    assert sorted(deploys) == [["a", "b", "c"], ["other"]]
+
+
 def test_bind_mounted_files_are_deployed_instead_of_synced(tmp_path: Path) -> None:
     text = """
         services:

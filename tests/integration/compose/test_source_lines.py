@@ -1,17 +1,16 @@
 """A manager's refusal of a Compose key gets the file and the line in which it was written."""
 
-from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
 
 from manager.apps.compose.conversion import convert
-from manager.orchestration.services.cron_jobs import why_never_due
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.model.errors import InvalidArgument
 from tests.project_files import project_of, write_files
+from tests.unit.manager.apps.app_cluster import simulated
 
 WEB = "services:\n  web:\n    image: web\n"
 PROJECTS = {
@@ -109,11 +108,38 @@ def test_each_of_several_refusals_has_its_line(tmp_path: Path) -> None:
 
 def test_schedule_that_the_plan_refuses_has_its_line_and_a_suggestion(tmp_path: Path) -> None:
     compose = f"{WEB}    deploy:\n      labels:\n        shoal.job.schedule: daily\n"
+    compose += "      mode: replicated-job\n"
     project = project_of(tmp_path, {"compose.yaml": compose})
-    why = why_never_due("daily", datetime(2026, 1, 1, tzinfo=UTC))
     expected = r"^compose.yaml, line 6: service web: .*: did you mean @daily\?$"
-    with pytest.raises(InvalidArgument, match=expected), project.sources.locating_errors():
-        raise InvalidArgument(f"service web: Labels.shoal.job.schedule: {why}")
+
+    @simulated
+    async def deploy(cluster) -> None:
+        with pytest.raises(InvalidArgument, match=expected), project.sources.locating_errors():
+            await cluster.deploy(project.document)
+
+    deploy()
+
+
+@pytest.mark.parametrize(
+    ("label", "meant"),
+    [
+        ("shaol.job.schedule", "shoal.job.schedule"),
+        ("Shoal.rebalance", "shoal.rebalance"),
+        ("io.shoal.job.schedule", "shoal.job.schedule"),
+        ("shoa.run.pid", "shoal.run.pid"),
+        ("shaol.owner", ""),
+        ("shop.domain", ""),
+        ("traefik.domain", ""),
+    ],
+)
+def test_label_with_a_mistyped_prefix_is_accepted_with_a_hint(
+    tmp_path: Path, label: str, meant: str
+) -> None:
+    compose = f"{WEB}    deploy: {{labels: [{label}=x]}}\n"
+    app = convert("shop", project_of(tmp_path, {"compose.yaml": compose}).document, {}, {})
+    assert [notice.rpartition("; ")[2] for notice in app.notices] == (
+        [f"did you mean {meant}?"] if meant else []
+    )
 
 
 @pytest.mark.parametrize(

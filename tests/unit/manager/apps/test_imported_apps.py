@@ -7,13 +7,14 @@ import pytest
 
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.errors import InvalidArgument
-from shoal.model.spec.network import NetworkSpec
+from shoal.model.spec.network import VXLAN_IDS, NetworkSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
 
 LABELS = {APP_LABEL: APP}
 CHOSEN = {"Subnet": "10.9.1.0/24", "Gateway": "10.9.1.1"}
+PINNED = f"once:latest@sha256:{b'once'.hex():0>64}"
 SEED = {"image": "once", "deploy": {"restart_policy": {"condition": "none"}}}
 JOB = SEED | {"deploy": SEED["deploy"] | {"mode": "replicated-job"}}
 
@@ -23,11 +24,12 @@ async def import_network(cluster, *pools, **more):
     await cluster.manager.operations.networks.create(msgspec.convert(fields, NetworkSpec))
 
 
-async def import_seed(cluster, *, as_job=True, **more):
+async def import_seed(cluster, *, as_job=True, image=PINNED, **more):
     """Without `as_job`, as 0.6 did: the service runs again."""
+    cluster.moved["once"] = "once"
     await import_network(cluster, CHOSEN)
     template = {
-        "ContainerSpec": {"Image": "once:latest", "Labels": LABELS},
+        "ContainerSpec": {"Image": image, "Labels": LABELS},
         "RestartPolicy": {"Condition": "none"},
         "Networks": [{"Target": "shop_default", "Aliases": ["seed"]}],
         "Resources": {},
@@ -110,3 +112,45 @@ async def test_rollback_and_replaced_dependency_leave_an_ended_service(cluster):
         assert (await cluster.deploy(project(db=image, seed=seed))).succeeded
     assert (await cluster.rollback()).succeeded
     assert runs(cluster) == 0
+
+
+@pytest.mark.parametrize("changed", [{VXLAN_IDS: "5001"}, {}])
+def test_changed_option_of_a_network_is_not_taken_for_a_choice_of_the_swarm(changed):
+    def with_options(options):
+        return project(web="web") | {"networks": {"default": {"driver_opts": options}}}
+
+    @simulated
+    async def run(cluster):
+        await cluster.deploy(with_options({VXLAN_IDS: "5000"}))
+        with pytest.raises(InvalidArgument, match="exists with other settings"):
+            await cluster.deploy(with_options(changed))
+
+    run()
+
+
+@simulated
+async def test_migration_runs_with_a_new_image(cluster):
+    await import_seed(cluster)
+    cluster.moved["once"] = "job"
+    assert (await cluster.deploy(project(seed=JOB))).succeeded
+    assert "runs again, because this changes its image" in cluster.notices
+    assert runs(cluster) == 1
+
+
+@simulated
+async def test_migration_of_docker_stack_deploy_runs_if_its_image_has_no_digest(cluster):
+    await import_seed(cluster, as_job=False, image="once:latest")
+    assert (await cluster.deploy(project(seed=SEED))).succeeded
+    assert runs(cluster) == 2
+
+
+@simulated
+async def test_job_whose_image_the_import_did_not_find_waits_unless_it_is_built(cluster):
+    await import_seed(cluster, image="once:latest")
+    assert (await cluster.deploy(project(seed=JOB))).succeeded
+    assert "Shoal cannot tell whether its image has changed" in cluster.notices
+    assert runs(cluster) == 0
+    await cluster.report_sharing()
+    built = project(seed=JOB | {"build": {"context": "."}})
+    assert (await cluster.deploy(built, images={"seed": "once"})).succeeded
+    assert runs(cluster) == 1

@@ -13,6 +13,7 @@ from tests.unit.manager.apps.app_cluster import after
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.lifecycle.test_one_shots import states, task_states
 from tests.unit.manager.apps.lifecycle.test_unhealthy_tasks import CRASH
+from tests.unit.manager.apps.test_imported_apps import JOB, import_seed
 from tests.unit.manager.apps.test_stop_and_start import start, stop, tasks
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 
@@ -57,6 +58,21 @@ async def test_deploy_runs_an_awaited_migration_on_the_emptied_database(apps):
         db.status.timestamp <= migrate.created_at < migrate.status.timestamp <= web.created_at
     )
     assert not (await cluster.deploy(shop())).changed
+
+
+@simulated
+async def test_deploy_runs_an_imported_migration_on_the_emptied_database(apps):
+    await import_seed(apps.cluster)
+    document = app_with("db")
+    document["services"] |= {
+        "seed": after("once", "db") | JOB,
+        "web": after("web", "seed", "completed_successfully"),
+    }
+    await deployed_and_emptied(apps, document)
+    assert runs(apps, "seed") == 0
+    assert (await apps.cluster.deploy(document)).succeeded
+    assert runs(apps, "seed") == 1
+    assert "and runs again, because the data of db is new" in apps.cluster.notices
 
 
 @simulated

@@ -1,13 +1,17 @@
 """Which volumes `shoal rm --volumes` deletes."""
 
+import msgspec
 import pytest
 
+from manager.api.live.inventory import HostAnswer, _volumes
 from manager.apps.commands.removal import AppRemover
 from manager.apps.volumes.volume_removal import VolumeNodes
 from shoal.cli.apps.remove import _summary
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.apps.records import ExternalVolumes
 from shoal.model.errors import Conflict, NotFound
+from shoal.model.stack_labels import APP_LABEL
+from tests.unit.manager.api.manager_api import WORKER
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
 
 
@@ -126,11 +130,26 @@ async def test_name_of_a_service_removes_nothing(cluster):
 
 @simulated
 async def test_files_of_plugins_shares_and_host_paths_are_not_said_to_be_deleted(cluster):
-    nfs = {"driver_opts": {"type": "nfs", "o": "addr=10.9.9.9", "device": ":/srv"}}
-    memory = {"driver_opts": {"type": "tmpfs", "device": "tmpfs"}}
-    await cluster.deploy(app_with(data={}, nas=nfs, memory=memory))
-    local = (volume(f"shop_{name}", driver="local") for name in ("data", "nas", "memory"))
-    nodes = Nodes(cluster, *local, volume("shop_cloud", driver="rclone"))
+    """Only the node knows: `data` existed before the file gave it the options of a share."""
+    nfs = {"type": "nfs", "o": "addr=10.9.9.9", "device": ":/srv"}
+    await cluster.deploy(app_with(data={"driver_opts": nfs}))
+    on_node = [
+        {
+            "Name": f"shop_{key}",
+            "Driver": driver,
+            "Options": options,
+            "Labels": {APP_LABEL: APP},
+        }
+        for key, driver, options in (
+            ("data", "local", None),
+            ("nas", "local", nfs),
+            ("memory", "local", {"type": "tmpfs", "device": "tmpfs"}),
+            ("cloud", "rclone", None),
+        )
+    ]
+    items = msgspec.json.encode({"Volumes": on_node})
+    answer = HostAnswer(node=WORKER, items=items, containers=b"[]")
+    nodes = Nodes(cluster, *_volumes(cluster.memory, [answer]))
     assert [
         line for line in _summary(await nodes.remover.plan(), "remove", "") if "volume" in line
     ] == [

@@ -302,6 +302,13 @@ def test_service_that_the_swarm_leaves_ended_becomes_a_job_that_does_not_run(
     assert (job_schedule(member.spec) == "@update") is stays_ended
 
 
+@pytest.mark.parametrize("state", ["complete", "failed", "shutdown"])
+def test_plan_names_an_ended_service_whose_work_is_not_finished(state: str) -> None:
+    survey = survey_of(seed("none"), tasks=(ended(state),))
+    said = "".join(notes(survey, only_group(survey)))
+    assert ("has not completed in the Swarm" in said) is (state != "complete")
+
+
 def test_plan_names_each_service_that_may_run_a_second_time() -> None:
     for survey in (
         survey_of(seed("none")),

@@ -64,6 +64,7 @@ export interface InventoryItem {
   State: string;
   Replication: ReplicatedVolumeStatus | null;
   Driver: string;
+  MountsDevice: boolean;
 }
 
 export interface ReplicatedVolumeStatus {
