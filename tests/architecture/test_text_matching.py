@@ -53,7 +53,7 @@ NO_DECISIONS = {
         "shoal/cli/apps/progress/plain_lines.py:_without_counts",
         "shoal/cli/backup/replicated_volumes.py:_wait_for",
         "shoal/cli/cluster/progress.py:about",
-        "shoal/model/formats/wording.py:with_suggestion",
+        "shoal/model/formats/wording.py:with_hint",
     ),
     "it only adds a file and a line to a message that begins with a key path": (
         "shoal/common/compose/source_lines.py",

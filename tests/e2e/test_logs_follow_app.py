@@ -129,7 +129,9 @@ def test_logs_take_several_services_times_levels_and_context(
     assert not blog.shoal("logs", "web", "--task", "x" * 25)
     assert not blog.shoal("logs", "--until", "3 days ago")
     assert blog.shoal("audit", "--since", "yesterday 18:00")[1:]
-    assert blog.shoal("logs", "wbe", status=1)[0].endswith("did you mean web?")
+    for typed in ("wbe", "blog/wbe", "blog/wbe.1"):
+        [said] = blog.shoal("logs", typed, status=1)
+        assert said.split("; ")[1:] == ["did you mean web?"]
     assert "add --grep" in blog.shoal("logs", "-C2", status=1)[0]
 
 

@@ -224,7 +224,7 @@ async def find_target(client: Client, text: str) -> Target:
         return target
     names = [service.name for service in services]
     sentence = f"app {app} has no service {rest!r}, only {', '.join(names)}"
-    raise NotFound(with_suggestion(sentence, rest, names))
+    raise NotFound(with_suggestion(sentence, rest.partition(".")[0], names))
 
 
 async def find_service(

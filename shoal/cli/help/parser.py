@@ -19,7 +19,7 @@ from shoal.model.formats.wording import did_you_mean
 _RELEASED_FIRST = {
     "shoal access add": {"--address"},
     "shoal access update": {"--address"},
-    "shoal app restore": {"--deploy", "--dry-run", "--from", "--skip-volume"},
+    "shoal app restore": {"--dry-run", "--from", "--skip-volume"},
     "shoal backup schedule": {"--volumes"},
     "shoal backup verify": {"--context"},
     "shoal cluster create": {"--help", "--skip-check"},
@@ -45,6 +45,8 @@ _RELEASED_FIRST = {
     "shoal token create": {"--role"},
 }
 """Released options that keep an abbreviation, such as `--d`, which a newer one also matches."""
+_ADDED_LAST = {"--cluster", "--delete-first"}
+"""Their commands got these after the other options, so they take over no abbreviation."""
 
 
 class Parser(argparse.ArgumentParser):
@@ -163,8 +165,7 @@ class Parser(argparse.ArgumentParser):
     @override
     def _get_option_tuples(self, option_string: str) -> list[Any]:
         matches = super()._get_option_tuples(option_string)
-        # Most commands got `--cluster` after their other options.
-        matches = [match for match in matches if match[1] != "--cluster"] or matches
+        matches = [match for match in matches if match[1] not in _ADDED_LAST] or matches
         released = _RELEASED_FIRST.get(self.prog, set())
         return [match for match in matches if match[1] in released] or matches
 

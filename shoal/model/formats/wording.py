@@ -72,5 +72,15 @@ def with_suggestion(sentence: str, word: str, known: Iterable[str]) -> str:
     ('no service wbe; did you mean web?', 'no x')
     """
     names = list(known)
-    hint = "" if word in names else did_you_mean(word, names)
-    return sentence if hint in sentence else f"{sentence.removesuffix('.')}; {hint}"
+    return with_hint(sentence, "" if word in names else did_you_mean(word, names))
+
+
+def with_hint(sentence: str, hint: str) -> str:
+    """Add a question of `did_you_mean` to an error, unless it ends with one already.
+
+    >>> with_hint(with_hint("no app wbe.", "did you mean web?"), "did you mean shop/web?")
+    'no app wbe; did you mean web?'
+    """
+    if not hint or sentence.endswith("?"):
+        return sentence
+    return f"{sentence.removesuffix('.')}; {hint}"

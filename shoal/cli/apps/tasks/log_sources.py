@@ -14,7 +14,7 @@ from shoal.cli.client.api import Client
 from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.apps.names import service_name
 from shoal.model.errors import NotFound, PermissionDenied
-from shoal.model.formats.wording import did_you_mean
+from shoal.model.formats.wording import did_you_mean, with_hint
 from shoal.model.logs.search import LogEntry
 
 
@@ -53,8 +53,8 @@ async def find_source(
     except (NotFound, PermissionDenied) as error:  # a word may be taken for a foreign app
         if removed := await _removed_source(client, name, current_app(arguments)):
             return removed
-        if hint := await _suggestion(client, current_app(arguments), text or name, name):
-            raise type(error)(f"{error}; {hint}") from error
+        if not rest and (hint := await _near_service(client, current_app(arguments), name)):
+            raise type(error)(with_hint(str(error), hint)) from error
         raise
     # The manager adds the canaries, one-off tasks and other services as they come and go.
     selection = [("service", service.id) for service in target.services]
@@ -108,15 +108,8 @@ def _removed_meanings(name: str, selected_app: str) -> Iterator[LogSource]:
         yield LogSource(app=app, selection=selection, replica=rest if "." in rest else "")
 
 
-async def _suggestion(client: Client, selected_app: str, typed: str, name: str) -> str:
-    """Suggest the app or service that a name was meant to be, as it has to be typed."""
+async def _near_service(client: Client, selected_app: str, name: str) -> str:
+    """Suggest the service that a word was meant to be, as it has to be typed."""
     apps = {app.name: [each.name for each in app.services] for app in await list_apps(client)}
-    app, _, rest = name.partition("/")
-    if rest and app not in apps:
-        return did_you_mean(app, apps)
-    if rest:
-        key, prefix = rest.partition(".")[0], f"{app}/" if "/" in typed else ""
-        return "" if key in apps[app] else did_you_mean(key, apps[app], prefix)
     of_others = (did_you_mean(name, keys, f"{other}/") for other, keys in apps.items())
-    nearest = did_you_mean(name, [*apps.get(selected_app, ()), *apps])
-    return nearest or next(filter(None, of_others), "")
+    return did_you_mean(name, apps.get(selected_app, ())) or next(filter(None, of_others), "")
