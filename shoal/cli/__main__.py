@@ -19,6 +19,7 @@ from typing import NamedTuple, NoReturn
 from shoal import __version__
 from shoal.cli.help.parser import Parser
 from shoal.cli.help.spellings import other_names
+from shoal.cli.help.topics import TOPICS, topic_named
 from shoal.common.error_text import printable_lines
 from shoal.common.pki.system_certificates import without_system_certificates
 
@@ -177,7 +178,8 @@ def build_parser(chosen: Container[str]) -> Parser:
     parser = Parser(
         prog="shoal",
         description="Turn a few Linux hosts into a container platform.",
-        epilog="'shoal help COMMAND' describes a command. 'shoal version' prints the version.",
+        epilog="'shoal help COMMAND' describes a command. 'shoal version' prints the version.\n"
+        "'shoal help compose' and 'shoal help jobs' show what to write in compose.yaml.",
     )
     parser.groups = {name: [verb.name for verb in verbs] for name, verbs in GROUPS.items()}
     parser.add_argument("--version", action="version", version=f"shoal {__version__}")
@@ -196,6 +198,9 @@ def main(argv: Sequence[str] | None = None) -> int:
     words = _for_argparse(leading, words)
     if set(words) in ({"--help", "--all"}, {"-h", "--all"}):
         _print_full_help()
+    if words[1:] == ["--help"] and (topic := topic_named(words[0])):
+        print(TOPICS[topic], end="")
+        sys.exit(0)
     chosen = next((word for word in words if not word.startswith("-")), "")
     chosen = other_names("shoal", {verb.name for verb in VERBS}).get(chosen, chosen)
     parser = _load(chosen, is_own_process=argv is None)

@@ -6,6 +6,7 @@ label.
 """
 
 import posixpath
+import re
 from collections.abc import Callable, Collection, Mapping
 from datetime import timedelta
 
@@ -345,7 +346,22 @@ def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
             "this is a label of a container: put it under labels in a Compose file, not"
             " deploy.labels, or use --container-label"
         )
+    if JOB_SCHEDULE in known and (hint := cron_job_hint(name)):
+        return f"unknown label: {hint}"
     return unknown_label(name, [f"{one}FLAG" if one.endswith(".") else one for one in known])
+
+
+def cron_job_hint(name: str) -> str:
+    """Say how to schedule a job, if an unknown key or label is a guess at that; or ""."""
+    if not re.fullmatch(
+        r"((x-)?shoal[-.])?(cron([-._]?(job|schedule))?|schedule)", name.lower()
+    ):
+        return ""
+    return (
+        f"a cron job needs the mode replicated-job and the label {JOB_SCHEDULE}. In a Compose"
+        " file, write deploy: {mode: replicated-job,"
+        f' labels: {{{JOB_SCHEDULE}: "0 3 * * *"}}}}'
+    )
 
 
 def unknown_label(name: str, known: Collection[str], prefix: str = PREFIX) -> str:

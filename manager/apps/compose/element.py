@@ -13,6 +13,7 @@ import msgspec
 from shoal.model.apps.warnings import Notice
 from shoal.model.formats.units import parse_duration, parse_size
 from shoal.model.formats.wording import did_you_mean
+from shoal.model.shoal_labels import cron_job_hint
 
 MAX_REFUSALS = 100
 _MAX_SHOWN = 80
@@ -180,6 +181,8 @@ class Element:
         name, colon, _ = key.partition(":")
         if colon and name in self._children:  # YAML reads `{max:8}` as one key
             return "add a space after the colon"
+        if hint := cron_job_hint(key):
+            return hint
         if not key.lower().startswith(_OWN_PREFIX):
             return did_you_mean(key, self._children) or "remove it, or check its indentation"
         own = sorted(known for known in self._children if known.startswith(_OWN_PREFIX))

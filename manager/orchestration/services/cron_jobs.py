@@ -66,7 +66,8 @@ def check_schedule(spec: ServiceSpec, now: datetime) -> None:
     if not is_job(spec):
         raise invalid(
             path,
-            "only jobs can have a cron schedule: use the mode replicated-job or global-job",
+            "only jobs can have a cron schedule: use the mode replicated-job or global-job,"
+            " which a Compose file sets in deploy.mode",
         )
     if schedule != AT_UPDATES and (why := why_never_due(schedule, now)):
         raise invalid(path, why)

@@ -212,3 +212,14 @@ def examples_of(command: str) -> list[str]:
     if command == "shoal":
         return list(_FIRST_STEPS)
     return [line for line in EXAMPLES.splitlines() if f"{line} ".startswith(f"{command} ")]
+
+
+def commands_with(word: str) -> list[str]:
+    """Return the commands that have a word or a flag of that name in their examples.
+
+    >>> commands_with("ntfy"), commands_with("dry-run")
+    (['alerts'], ['deploy', 'update'])
+    """
+    lines = (line.split() for line in EXAMPLES.strip().splitlines())
+    found = (words[1] for words in lines if {word, f"--{word}"}.intersection(words[2:]))
+    return list(dict.fromkeys(found))

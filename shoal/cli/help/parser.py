@@ -7,11 +7,12 @@ from typing import Any, NoReturn
 
 from typing_extensions import override
 
-from shoal.cli.help.examples import examples_of
+from shoal.cli.help.examples import commands_with, examples_of
 from shoal.cli.help.layout import Groups, command_help, connection_help, overview, summaries
 from shoal.cli.help.opposites import are_opposites
 from shoal.cli.help.spellings import other_names
 from shoal.cli.help.synonyms import COMPOSE_FLAGS, SYNONYMS
+from shoal.cli.help.topics import topic_named
 from shoal.common.error_text import printable_lines
 from shoal.model.formats.wording import did_you_mean
 
@@ -47,6 +48,13 @@ _RELEASED_FIRST = {
 """Released options that keep an abbreviation, such as `--d`, which a newer one also matches."""
 _ADDED_LAST = {"--cluster", "--delete-first"}
 """Their commands got these after the other options, so they take over no abbreviation."""
+
+_MOST_POINTERS = 3
+
+
+def _see_help(names: Sequence[str]) -> str:
+    pointers = ", ".join(f"'shoal help {name}'" for name in names[:_MOST_POINTERS])
+    return pointers and f"see {pointers}"
 
 
 class Parser(argparse.ArgumentParser):
@@ -143,8 +151,13 @@ class Parser(argparse.ArgumentParser):
         word, known = str(value), [str(choice) for choice in action.choices if choice]
         hint = self._synonym(word) or did_you_mean(word, known, unless=are_opposites)
         if isinstance(action, argparse._SubParsersAction):
-            listed = "" if self.groups else f"choose from {', '.join(self.commands)}"
-            self.error("; ".join(filter(None, (f"unknown command {word!r}", hint or listed))))
+            if not self.groups:
+                hint = hint or f"choose from {', '.join(self.commands)}"
+            elif topic := topic_named(word):
+                hint = _see_help([topic])
+            else:
+                hint = hint or _see_help(commands_with(word.lower()))
+            self.error("; ".join(filter(None, (f"unknown command {word!r}", hint))))
         hint = hint or f"choose from {', '.join(known)}"
         raise argparse.ArgumentError(action, f"invalid choice: {word!r}; {hint}")
 

@@ -93,6 +93,7 @@ class Caller:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.epilog = "For the Compose file, see 'shoal help compose' and 'shoal help jobs'."
     add_deploy_flags(parser)
     add_connection_arguments(parser)
     expect_connections(parser, 3)  # two for a build, then one for the rollout

@@ -44,6 +44,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--no-volumes", action="store_true", help="do not mount the service's data")
     # Flags of Compose that ask for what is always the case.
     add("--rm", "--no-deps", "--quiet-pull", action="store_true", help=argparse.SUPPRESS)
+    parser.epilog = "To run a command on a schedule, see 'shoal help jobs'."
     add_app_argument(parser)
     set_action(parser, _run, prepare=choose_tty)
     add("target", type=target_name, metavar="SERVICE")

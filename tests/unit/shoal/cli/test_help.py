@@ -64,6 +64,20 @@ def test_help_and_version_are_also_commands(shoal):
     assert shoal("version") == shoal("--version")
 
 
+@pytest.mark.parametrize("word", ["jobs", "job", "Schedule", "cron", "compose"])
+def test_help_of_a_topic_shows_how_to_schedule_a_job(shoal, word):
+    status, text = shoal(f"help {word}")
+    assert status == 0
+    assert "mode: replicated-job" in text
+    assert 'shoal.job.schedule: "0 3 * * *"' in text
+    assert max(map(len, text.splitlines())) <= 80
+
+
+@pytest.mark.parametrize("line", ["--help", "run --help", "deploy --help"])
+def test_help_points_to_the_topic_of_jobs(shoal, line):
+    assert "'shoal help jobs'" in " ".join(shoal(line)[1].split())
+
+
 def test_help_of_a_subcommand_has_only_its_own_examples(shoal):
     assert shoal("node rm --help")[1].endswith("examples:\n  shoal node rm d\n")
 
@@ -108,6 +122,9 @@ def test_example_is_a_valid_command_line(parser, line):
         ("node move a", "choose from add, "),
         ("env set --deploy A=1", "unrecognized option --deploy\n"),
         ("deploy --nocache", "did you mean --no-cache?"),
+        ("schedule", "unknown command 'schedule'; see 'shoal help jobs'"),
+        ("help ntfy", "unknown command 'ntfy'; see 'shoal help alerts'"),
+        ("help email", "see 'shoal help domain', 'shoal help ingress'"),
         ("restart shop", "did you mean 'shoal app restart'?"),
     ],
 )

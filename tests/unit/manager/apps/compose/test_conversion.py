@@ -115,11 +115,20 @@ def test_longest_stop_time_includes_pre_stop_hooks() -> None:
     assert (longer - longest_stop_time(spec_of())).total_seconds() == 10
 
 
+CRON_JOB = "a cron job needs the mode replicated-job and the label shoal.job.schedule"
+
+
 @pytest.mark.parametrize(
     ("web", "sentence"),
     [
         ({"image": None}, ": set image or build"),
         ({"Image": "a"}, ".Image: unknown key: did you mean image?"),
+        ({"x-shoal-schedule": "@daily"}, f".x-shoal-schedule: unknown key: {CRON_JOB}"),
+        ({"deploy": {"cron": "@daily"}}, f".deploy.cron: unknown key: {CRON_JOB}"),
+        (
+            {"deploy": {"labels": {"shoal.schedule": "@daily"}}},
+            f".deploy.labels: shoal.schedule: '@daily': unknown label: {CRON_JOB}",
+        ),
         ({"a\nb": 1}, ".'a\\nb': unknown key"),
         ({"command": ["\0"]}, ".command: must not contain a NUL"),
         ({"container_name": "db"}, ".container_name: 'db' already points to db"),
