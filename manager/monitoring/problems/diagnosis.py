@@ -39,6 +39,7 @@ from manager.monitoring.problems.ingress_paths import broken_paths, closed_task_
 from manager.monitoring.problems.kept_networks import still_kept_networks
 from manager.monitoring.problems.killed_processes import killed_processes
 from manager.monitoring.problems.log_servers import unreachable_log_servers
+from manager.monitoring.problems.lost_dependencies import node_of_lost_dependency
 from manager.monitoring.problems.missing_backends import (
     cut_off_services,
     owners_without_sidecars,
@@ -79,7 +80,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         if hosts.disk_fullness(usage) >= hosts.DISK_WARNING
     }
     troubles = _troubles(view, standings, facts)
-    by_host, by_id = _by_cause(troubles, [*ahead, *lost, *planned], filling)
+    by_host, by_id = _by_cause(view, troubles, [*ahead, *lost, *planned], filling)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
     broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
@@ -195,15 +196,19 @@ def _services_of(problems: Iterable[Problem]) -> set[str]:
 
 
 def _by_cause(
-    troubles: Iterable[Trouble], away: Sequence[Node], filling: Container[NodeID]
+    view: View, troubles: Iterable[Trouble], away: Sequence[Node], filling: Container[NodeID]
 ) -> tuple[dict[NodeID, list[Trouble]], dict[str, list[Trouble]]]:
     """Group the troubles by the node that is to blame, and the others by their problem."""
     by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
     by_id: dict[str, list[Trouble]] = defaultdict(list)
+    others: list[Trouble] = []
     for trouble in sorted(troubles, key=lambda one: one.name):
         if trouble.task and parse_cause(trouble.task.status.err).kind is Why.UNRESTORED:
             continue  # the restore's problem covers it
         host = _host_to_blame(trouble, away, filling)
+        (by_host[host] if host else others).append(trouble)
+    for trouble in others:
+        host = node_of_lost_dependency(view, trouble, away, by_host)
         (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
     return by_host, by_id
 

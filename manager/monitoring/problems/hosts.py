@@ -1,5 +1,6 @@
 """Node problems: lost nodes, full disks, ignored limits, and ports used by other programs."""
 
+import re
 from collections.abc import Iterator, Sequence
 from itertools import islice
 from shlex import quote
@@ -188,7 +189,8 @@ def _removals(node: Node) -> Iterator[Action]:
 
 
 def effects(troubles: Sequence[Trouble]) -> str:
-    return f"As a result: {listed(one.effect for one in troubles)}" if troubles else ""
+    clauses = [re.sub("^The ", "the ", trouble.effect) for trouble in troubles]
+    return f"As a result: {listed(clauses)}" if troubles else ""
 
 
 def _used(free: int, total: int) -> float:

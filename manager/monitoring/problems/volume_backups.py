@@ -206,12 +206,14 @@ def restore_advice(view: View, services: Iterable[str], now: datetime) -> Restor
     covered: set[str] = set()
     offers: list[tuple[str, Action | None]] = []
     for app in sorted(apps - {""}):
-        lost = {
-            volume: last.at
+        backups = {
+            volume: last_backup(view, volume)
             for volume in volumes_of_app(view, app)
             if volume.can_move and is_lost(view.node(volume.node_id))
-            if (last := last_backup(view, volume)) is not None
         }
+        lost = {volume: last.at for volume, last in backups.items() if last is not None}
+        if unsaved := [v for v in backups if v not in lost and names.intersection(v.services)]:
+            offers.append((f"Shoal knows of no backup of {_subject(_names(unsaved))}", None))
         if affected := names.intersection(name for volume in lost for name in volume.services):
             covered |= affected
             for copy, volumes in _newer_copies(view, lost):

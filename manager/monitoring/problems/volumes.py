@@ -58,7 +58,9 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if advice.kept:
         yield return_to(advice.kept)
     if advice.restore:
-        label = f"Restore volume {volumes} from a {'newer ' * bool(advice.kept)}backup"
+        since = " since then" * bool(advice.kept)
+        saved = f"you saved volume {volumes} with `shoal volume backup`{since}"
+        label = f"If {saved}, restore that file"
         yield Action(label=label, command=advice.restore)
     label = _REPLACE_MEMBER if advice.is_member else START_EMPTY
     yield action_of(label, advice.abandon)

@@ -14,6 +14,7 @@ from manager.state.service_steps import CONSTRAINTS, LABELS, ServiceSteps, Step,
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from manager.state.writer_handover import has_started
+from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.files.project_binds import bind_path, is_data_image, seed_images
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
@@ -49,7 +50,8 @@ class VolumeAdvice(NamedTuple):
 
     Attributes:
         move: moves the data to another node; empty if its node is down or removed.
-        restore: restores the data from a backup; empty if it can be moved.
+        restore: restores the data from a file; empty if it can be moved.
+        app: the service's app, whose scheduled backups have a command of their own.
         kept: what a move to the lost node has left; usually newer than any backup.
         abandon: starts the task without the data on the hosts `abandoned`.
         binds: the project's paths that need no volume with `:ro`; empty if that does not help.
@@ -67,6 +69,7 @@ class VolumeAdvice(NamedTuple):
     is_member: bool = False
     kept: KeptCopy | None = None
     rejoin: str = ""
+    app: str = ""
 
     def sentence(self) -> str:
         ways = [f"to move the data: {self.move}"] if self.move else []
@@ -78,13 +81,20 @@ class VolumeAdvice(NamedTuple):
                 " deploy, which keeps the volume"
             )
         otherwise = "if it writes there, " if self.binds else ""
+        backup, restore = "a backup", self.restore
+        if self.app:
+            backup = "a scheduled backup, if it has one"
+            restore = (
+                f"{app_command('restore', self.app, ('--lost',))}; or a file from shoal volume"
+                f" backup: {self.restore}"
+            )
         if self.kept:
             ways.append(
                 f"{otherwise}bring the node back, or return to {self.kept.title}:"
-                f" {self.kept.command}; only if you have a newer backup: {self.restore}"
+                f" {self.kept.command}; only if you have a newer backup: {restore}"
             )
         elif self.restore:
-            ways.append(f"{otherwise}bring the node back, or restore a backup: {self.restore}")
+            ways.append(f"{otherwise}bring the node back, or restore {backup}: {restore}")
         if self.is_member:
             ways.append(
                 f"{otherwise}bring the node back, or replace this member with its program's own"
@@ -152,6 +162,7 @@ def volume_advice(
         abandoned=", ".join(names),
         binds="" if is_readable else _sent_binds(spec, required),
         is_member=is_member,
+        app=ServiceSteps(view, spec).app,
         kept=None if is_readable or is_member else kept_copy(view, volumes, hosts[source]),
     )
 

@@ -14,11 +14,18 @@ from manager.monitoring.problems.service_state import standing_of
 from manager.state.keyed_changes import put
 from shoal.model.access.api import Role
 from shoal.model.api.problems import Action
+from shoal.model.changes import Update
 from shoal.model.git.sources import Commit, GitBranch
 from shoal.model.objects import TaskStatus
-from shoal.model.states import TaskState
+from shoal.model.states import NodeState, TaskState
 from tests.unit.manager.apps.app_cluster import after, project, simulated
-from tests.unit.manager.apps.placed_apps import set_availability, volume
+from tests.unit.manager.apps.placed_apps import (
+    node_named,
+    service,
+    set_availability,
+    volume,
+    waiting,
+)
 from tests.unit.manager.apps.test_stop_and_start import start, stop
 
 EXIT = "task: non-zero exit (1)"
@@ -26,10 +33,10 @@ OUT_OF_MEMORY = "task: non-zero exit (137): out of memory"
 DOCKER = re.compile(r"\bdocker \w")
 
 
-def problems(shop):
+def problems(shop, **facts):
     view = shop.memory
     standings = [standing_of(view, service) for service in view.services()]
-    found = diagnose(view, standings, Facts(now=shop.manager.clock.now()))
+    found = diagnose(view, standings, Facts(now=shop.manager.clock.now(), **facts))
     return {problem.id: problem for problem in found}
 
 
@@ -210,3 +217,72 @@ def test_no_problem_of_an_app_advises_docker(error, state):
 )
 def test_command_needs_the_role_of_its_route(command, role):
     assert role_for(Action(label="Fix", command=command)) == role
+
+
+async def deploy_with_database(shop, **services):
+    database = {"db": service(volume("data"), on="w1")}
+    await shop.deploy(project(**database, **services) | {"volumes": {"data": {}}})
+
+
+async def lose_database(shop):
+    node, now = node_named(shop, "w1"), shop.manager.clock.now()
+    await shop.manager.write(Update(replace(node, state=NodeState.DOWN, down_since=now)))
+    await asyncio.sleep(120)
+
+
+def on_manager(**deploy):
+    return {"placement": {"constraints": ["node.hostname==m1"]}, **deploy}
+
+
+def lost_node(shop):
+    return next(one for one in problems(shop).values() if one.id.startswith("host/"))
+
+
+@simulated
+async def test_failures_without_a_dependency_belong_to_the_problem_of_its_node(shop):
+    cron = on_manager(mode="replicated-job", labels={"shoal.job.schedule": "* * * * *"})
+    await deploy_with_database(
+        shop,
+        web=after("web", "db", "started") | {"deploy": on_manager()},
+        nightly=after("job", "web", "started") | {"deploy": cron},
+        other=web("other", deploy=on_manager()),
+    )
+    await lose_database(shop)
+    assert (await fail(shop, "web")).id == lost_node(shop).id
+    assert (await fail(shop, "other")).id == "service/shop_other"
+    await fail_next_run(shop, "nightly")
+    assert "service/shop_nightly" not in problems(shop)
+    assert "the last run of cron job shop_nightly failed" in lost_node(shop).reason
+    assert lost_node(shop).actions[0].label.startswith("Power on w1")
+
+
+async def fail_next_run(shop, name):
+    broken, status = (
+        shop.service(name).spec.task_template,
+        TaskStatus(state=TaskState.FAILED, err=EXIT),
+    )
+    shop.start_fault = lambda task: status if task.spec == broken else None
+    await asyncio.sleep(70)
+
+
+@simulated
+async def test_crash_from_before_the_loss_of_a_dependency_stays_its_own_problem(shop):
+    await deploy_with_database(
+        shop, web=after("web", "db", "started") | {"deploy": on_manager()}
+    )
+    loop_starts = {shop.service("web").id: (await fail(shop, "web")).since}
+    await asyncio.sleep(120)
+    await lose_database(shop)
+    assert "service/shop_web" in problems(shop, loop_starts=loop_starts)
+
+
+@simulated
+async def test_lost_volume_without_a_backup_is_promised_no_restore(shop):
+    await deploy_with_database(shop)
+    await lose_database(shop)
+    assert "Shoal knows of no backup of volume shop_data" in lost_node(shop).reason
+    (restore,) = (one for one in lost_node(shop).actions if "restore" in one.command)
+    assert restore.label.startswith("If you saved volume shop_data with `shoal volume backup`")
+    assert "scheduled backup, if it has one: shoal app restore --app shop" in waiting(
+        shop, "db"
+    )

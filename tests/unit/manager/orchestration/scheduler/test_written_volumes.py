@@ -84,7 +84,8 @@ def test_problem_of_the_lost_node_has_the_command_to_start_empty(shop: Shop) -> 
     problems = diagnose(shop.tables, standings, Facts(now=shop.now))
     (lost,) = [problem for problem in problems if problem.id == "host/n2"]
     commands = {action.label: action.command or action.note for action in lost.actions}
-    assert commands["Restore volume /db of db from a backup"] == "shoal volume restore a1 FILE"
+    restore = "If you saved volume /db of db with `shoal volume backup`, restore that file"
+    assert commands[restore] == "shoal volume restore a1 FILE"
     start_empty = commands["Start db elsewhere with empty volumes, without its data"]
     assert f"add `{ABANDON_VOLUMES}=host-n2` to `services.db.deploy.labels`" in start_empty
 
