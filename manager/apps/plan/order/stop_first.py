@@ -1,5 +1,6 @@
 """Says why an update leaves a service without a running task. Pure."""
 
+from manager.apps.plan.databases.servers import server_of
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_specs import can_overlap
@@ -118,10 +119,7 @@ def _why_stop_first(view: View, step: ServiceStep, *, is_in_place: bool) -> str:
             f"two tasks cannot share its anonymous volume at {min(adopted.names, default='')}"
         )
     if written and not is_on(spec.labels, OVERLAP):
-        return (
-            f"it writes to {written[0]}. If two versions of the program can share those files,"
-            " which no database can, set x-shoal-overlap: true"
-        )
+        return _why_files_are_not_shared(spec, written[0])
     if "device" in run_options(spec.labels):
         return "two tasks cannot share its device"
     if is_in_place:
@@ -134,3 +132,13 @@ def _why_stop_first(view: View, step: ServiceStep, *, is_in_place: bool) -> str:
     if placement is not None and placement.max_replicas:
         return f"it has max_replicas_per_node. To avoid that, set {_START_FIRST}"
     return f"it is stop-first. To avoid that, set {_START_FIRST}"
+
+
+def _why_files_are_not_shared(spec: ServiceSpec, source: str) -> str:
+    container = spec.task_template.container_spec
+    if container is not None and (server := server_of(container, None)) is not None:
+        return f"two {server.product} servers cannot share the files in {source}"
+    return (
+        f"it writes to {source}. If two versions of the program can share those files, which no"
+        " database can, set x-shoal-overlap: true"
+    )

@@ -51,6 +51,11 @@ async def planned(shop, document):
         (server(), {"ports": []}, ""),
         (server(), {"ports": ports((9000, 80))}, ""),
         (server(volumes=volume()), NEW_IMAGE, "set x-shoal-overlap: true"),
+        (
+            server(image="postgres:16.1", volumes=volume()),
+            {"image": "postgres:16.2"},
+            "because two PostgreSQL servers cannot share the files in shop_",
+        ),
         (server(volumes=volume()), {"deploy": {"labels": {"a": "b"}}}, ""),
         (server(volumes=volume()), NEW_IMAGE | {"x-shoal-overlap": True}, ""),
         (server(volumes=volume()), NEW_IMAGE | {"deploy": {"replicas": 0}}, ""),
