@@ -148,9 +148,12 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
 
 
 def _dependency_summary(dependencies: Sequence[NodeDependency]) -> str:
-    names = dict.fromkeys(entry.app or "the cluster" for entry in dependencies)
+    apps = list(dict.fromkeys(entry.app for entry in dependencies if entry.app))
+    affected = [f"the app{'s' * (len(apps) > 1)} {first_names(apps, _NAMED)}"] if apps else []
+    if not all(entry.app for entry in dependencies):
+        affected.append("the cluster itself")
     return printable(
-        f"The loss of one node can affect {first_names(list(names), _NAMED)}."
+        f"The loss of one node can affect {' and '.join(affected)}."
         " `shoal status --node-loss` has the details."
     )
 

@@ -81,10 +81,23 @@ def test_node_loss_lists_what_the_status_only_sums_up(tmp_path: Path) -> None:
     async def script(user: User) -> None:
         await user.deploy(web=service(deploy=on("n2")))
         short = await user.type("shoal status")
-        assert "can affect the cluster, shop. `shoal status --node-loss`" in short
+        assert (
+            "can affect the app shop and the cluster itself. `shoal status --node-loss`"
+            in short
+        )
         assert "Fix:" not in short
         long = await user.type("shoal status --node-loss")
         assert long.count("Fix:") == 2
         assert "n2" in long.partition("If a node is lost:")[2]
+
+    play(script, tmp_path)
+
+
+def test_logs_suggest_the_app_of_a_mistyped_name_once(tmp_path: Path) -> None:
+    async def script(user: User) -> None:
+        await user.deploy(web=service())
+        for name in ("shop-n", "shop-n/web", "--app shop-n", "--app shop-n web"):
+            refusal = await user.type(f"shoal logs {name}", may_fail=True)
+            assert refusal.count("did you mean") == 1, refusal
 
     play(script, tmp_path)
