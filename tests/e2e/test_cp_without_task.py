@@ -99,12 +99,12 @@ def test_copy_onto_a_mounted_file_works_unless_it_is_read_only(laptop):
     assert read(laptop, "/etc/one.conf") == ["new"]
 
 
-def test_path_outside_the_volumes_is_refused_with_steps_that_work(cluster, laptop, tmp_path):
+def test_path_outside_the_volumes_is_refused_with_steps_that_work(laptop, tmp_path):
     laptop.run("cp", "new", f"{APP}:/log")
     laptop.run("app", "stop", APP, "--yes")
     message = laptop.refusal("cp", f"{APP}:/log", tmp_path)
     assert "/log is not in a volume" in message
-    cluster.docker("m1", *step_in(message, "docker cp")[:-1], str(tmp_path))
+    laptop.run(*step_in(message, "shoal cp --stopped")[:-1], tmp_path)
     assert (tmp_path / "log").read_text() == (laptop.folder / "new").read_text()
     laptop.run(*step_in(laptop.refusal("cp", "new", f"{APP}:/etc/"), "shoal app start"))
     laptop.run("cp", "new", f"{APP}:/etc/")

@@ -61,6 +61,7 @@ class MountedFile(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         section: `secrets` or `configs`.
         name: its name in the cluster.
+        key: its key in the Compose file; empty for a bind mount.
         path: the client's file that has its content, if any.
         uid, gid, mode: what the Compose file sets.
     """
@@ -68,6 +69,7 @@ class MountedFile(msgspec.Struct, frozen=True, kw_only=True):
     section: str
     name: str
     target: str
+    key: str = ""
     path: str = ""
     is_bind: bool = False
     uid: str = ""

@@ -109,6 +109,7 @@ def _listed_files(document: Document, service: Element, section: str) -> Iterato
                 section=section,
                 name=document.name_of(section, key),
                 target=target,
+                key=key,
                 path="" if is_external(declared) else declared["file"].text(),
                 uid=uid,
                 gid=gid,

@@ -1,10 +1,11 @@
 """Completes a project's service spec with values from the cluster. Pure."""
 
 from collections.abc import Iterable, Mapping
-from shlex import quote
+from shlex import join, quote
 
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import MountedFile
 from manager.operations.lookup import visible_networks, visible_payloads
 from manager.operations.service_checks.service_networks import resolve_networks
 from manager.operations.service_checks.spec_defaults import canonical_service
@@ -12,6 +13,7 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
+from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
 from shoal.model.autoscaling.settings import active_scale_settings, scale_settings
 from shoal.model.defaults import (
@@ -36,11 +38,17 @@ from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
 from shoal.model.volumes.local_volumes import local_volumes
 
 
-def resolved(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
-    """Return the spec as it would be stored. An unset replica count keeps its value."""
+def resolved(
+    view: View, spec: ServiceSpec, present: Service | None, files: Iterable[MountedFile] = ()
+) -> ServiceSpec:
+    """Return the spec as it would be stored. An unset replica count keeps its value.
+
+    `files` give the keys of its secrets, for the advice if one is missing.
+    """
     if has_open_replicas(spec):
         spec = _with_kept_replicas(view, spec, present)
-    return resolve_networks(view, _with_ids(view, canonical_service(spec)))
+    keys = {file.name: file.key for file in files if file.section == "secrets"}
+    return resolve_networks(view, _with_ids(view, canonical_service(spec), keys))
 
 
 def _with_kept_replicas(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
@@ -65,13 +73,20 @@ def has_open_replicas(spec: ServiceSpec) -> bool:
     )
 
 
-def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
+def _with_ids(view: View, spec: ServiceSpec, secret_keys: Mapping[str, str]) -> ServiceSpec:
     """Resolve references by exact name: `db` must not match an ID prefix."""
+
+    def id_of(ids: Mapping[str, str], kind: str, name: str) -> str:
+        if name not in ids:
+            advice = _how_to_provide(kind, name, app_of(spec.labels), secret_keys.get(name, ""))
+            raise InvalidArgument(f"the cluster has no {kind} {name}; {advice}")
+        return ids[name]
+
     template = spec.task_template
     ids: dict[str, str] = {network.name: network.id for network in visible_networks(view)}
     ids |= PREDEFINED_IDS | {network_id: network_id for network_id in PREDEFINED_IDS.values()}
     networks = tuple(
-        replace(attachment, target=_id(ids, "network", attachment.target))
+        replace(attachment, target=id_of(ids, "network", attachment.target))
         for attachment in template.networks
     )
     container = template.container_spec
@@ -79,7 +94,7 @@ def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
         ids = {secret.name: secret.id for secret in visible_payloads(view.secrets())}
         secrets = tuple(
             replace(
-                secret, secret_id=secret.secret_id or _id(ids, "secret", secret.secret_name)
+                secret, secret_id=secret.secret_id or id_of(ids, "secret", secret.secret_name)
             )
             for secret in container.secrets
         )
@@ -88,7 +103,7 @@ def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
         ids = {config.name: config.id for config in visible_payloads(view.configs())}
         configs = tuple(
             replace(
-                config, config_id=config.config_id or _id(ids, "config", config.config_name)
+                config, config_id=config.config_id or id_of(ids, "config", config.config_name)
             )
             for config in container.configs
         )
@@ -97,13 +112,20 @@ def _with_ids(view: View, spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, task_template=template)
 
 
-def _id(ids: Mapping[str, str], kind: str, name: str) -> str:
-    if name not in ids:
-        command = f"docker {kind} create"
-        if kind == "network":
-            command += f" -d overlay --attachable {quote(name)}"
-        raise InvalidArgument(f"the cluster has no {kind} {name}; create it with `{command}`")
-    return ids[name]
+def _how_to_provide(kind: str, name: str, app: str, secret_key: str) -> str:
+    """Advise on a missing external object, first in a way that needs no `docker`."""
+    if kind == "network":
+        return (
+            f"remove `external: true` to let the deploy create it, or create it with `docker"
+            f" network create -d overlay --attachable {quote(name)}`"
+        )
+    create = f"create it with `docker {kind} create {quote(name)} FILE`"
+    if kind == "config":
+        return f"replace `external: true` with `file: PATH`, or {create}"
+    if not (app and secret_key):
+        return create
+    store = join(("shoal", "secret", "set", secret_key, "--app", app))
+    return f"store it for this app with `{store}`. To share it between apps, {create}"
 
 
 def with_network_names(spec: ServiceSpec, names: Mapping[str, str]) -> ServiceSpec:

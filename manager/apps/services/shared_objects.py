@@ -94,7 +94,11 @@ def _replacement_advice(view: View, present: Network, spec: NetworkSpec) -> str:
     """Say how to get a network with other settings. Two networks cannot share a subnet."""
     app, (services, tasks) = app_of(spec.labels), users_of(view, present)
     if not in_use(view, present):
-        return f"run `docker network rm {present.name}`, and deploy again"
+        return (
+            f"give the network another name, as with `name: {present.name}-2`, and a free"
+            f" subnet if it sets one; or run `docker network rm {present.name}`, and deploy"
+            " again"
+        )
     is_own = app_of(present.spec.labels) == app
     overlaps = any(
         network_of(config.subnet).overlaps(network_of(pool.subnet))

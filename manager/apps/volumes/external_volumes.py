@@ -30,7 +30,8 @@ def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
                 refusals.append(
                     f"{what} is not on {names}; run `docker"
                     f" volume create {shlex.quote(volume)}` on the service's node, or choose"
-                    " the nodes that have it with deploy.placement.constraints"
+                    " the nodes that have it with deploy.placement.constraints. To start with"
+                    " an empty volume, remove `external: true`"
                 )
             else:
                 notices.append(

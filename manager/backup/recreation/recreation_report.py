@@ -143,8 +143,8 @@ def _unmet_constraint(view: View, service: Service) -> str:
             continue
         label = constraint.key.removeprefix("node.labels.")
         if constraint.equal and label != constraint.key:
-            add = ("--label-add", f"{label}={constraint.value}", "NODE")
-            remedy = f"`{join(('docker', 'node', 'update', *add))}`"
+            add = ("shoal", "node", "label", "NODE", f"{label}={constraint.value}")
+            remedy = f"`{join(add)}`"
         else:
             update = ("docker", "service", "update", "--detach", "--constraint-rm", text)
             remedy = f"`{join((*update, service.spec.name))}`, and change it in its project"

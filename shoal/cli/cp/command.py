@@ -4,13 +4,14 @@ import argparse
 import asyncio
 import os
 import posixpath
+import shlex
 import stat
 import sys
 from collections.abc import AsyncIterator
 from functools import partial
 from typing import NamedTuple
 
-from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.progress.copy_display import showing_copy
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.targets import Replica, qualified_service, target_name
@@ -74,7 +75,9 @@ def _side(text: str) -> _Side:
 
 
 def _check_sides(arguments: argparse.Namespace) -> None:
-    if bool(arguments.source.service) == bool(arguments.destination.service):
+    if arguments.source.service and arguments.destination.service:
+        raise InvalidArgument(f"one path must be local. {_in_two_steps(arguments)}")
+    if not (arguments.source.service or arguments.destination.service):
         raise InvalidArgument(
             "one path must be local, and the other in a service, as in `shoal cp logo.png"
             " shop/web:/uploads/`. Write ./ before a local path that has a colon"
@@ -90,6 +93,22 @@ def _check_sides(arguments: argparse.Namespace) -> None:
         raise InvalidArgument("-L follows no symlink in a backup: name the link's target")
     if arguments.destination == _Side("", STREAM) and sys.stdout.isatty():
         raise InvalidArgument("- writes a tar archive: redirect the output to a file or a pipe")
+
+
+def _in_two_steps(arguments: argparse.Namespace) -> str:
+    """Advise the commands that copy from a service or its backup by way of this machine."""
+    source, destination = arguments.source, arguments.destination
+    start = ["shoal", "cp", *(("--app", app) if (app := app_flag(arguments)) else ())]
+    origin = {
+        "--backup": arguments.backup,
+        "--at": arguments.at,
+        "--stopped": arguments.stopped,
+    }
+    flags = [word for flag, value in origin.items() if value for word in (flag, value)]
+    flags += ["--follow-link"] * arguments.follow_link
+    download = shlex.join([*start, *flags, ":".join(source), "."])
+    upload = shlex.join([*start, f"./{source_name(source.path)}", ":".join(destination)])
+    return f"In an empty directory, run `{download}`, and then `{upload}`"
 
 
 async def _copy(client: Client, arguments: argparse.Namespace) -> int:

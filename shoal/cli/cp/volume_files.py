@@ -87,8 +87,10 @@ def _advice(service: str, replica: Replica, reads: str) -> str:
         )
     if not replica.container_id:
         return f"Copy it after {start}"
-    source = shlex.quote(f"{replica.container_id[:12]}:{reads}")
-    return f"Copy it after {start}, or from the last container: docker cp {source} ."
+    stopped = ("--stopped", replica.container_id[:12], f"{service}:{reads}")
+    return (
+        f"Copy it after {start}, or from the last container: shoal cp {shlex.join(stopped)} ."
+    )
 
 
 async def _fail_when_stopped(events: AsyncIterator[RunEvent]) -> None:

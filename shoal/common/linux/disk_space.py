@@ -12,7 +12,7 @@ _FULL_FRACTION = 0.01
 _FULL_BYTES = 200 * 10**6
 _COMPRESSING = frozenset({"bcachefs", "btrfs", "f2fs", "zfs"})
 _SHARING = frozenset({"bcachefs", "btrfs", "xfs", "zfs"})
-ADVICE = "delete unused images; `docker system df` shows what else uses space"
+ADVICE = "delete unused images; `shoal df` or `docker system df` shows what else uses space"
 
 
 def is_full(free: int, total: int) -> bool:

@@ -221,3 +221,29 @@ async def test_admin_applies_a_limited_user_s_value_that_stays_in_the_app(app: S
         await app.set(MODE="serve", no_deploy=True)
     assert (await app.set(OTHER="1")).succeeded
     assert app.container("web").args == ("serve",)
+
+
+@with_app
+async def test_advice_for_a_missing_external_secret_lets_the_deploy_succeed(app: SettingsApp):
+    compose = """\
+services:
+  web: {image: "web:1", secrets: [{source: key, target: password}]}
+secrets:
+  key: {external: true, name: custom}
+"""
+    with pytest.raises(InvalidArgument, match=r"custom; .*`shoal secret set key --app shop`"):
+        await app.deploy(compose)
+    await app.set_secret(key=b"first")
+    await app.deploy(compose)
+    assert app.secrets("web") == {"password": b"first"}
+
+
+@with_app
+async def test_advice_for_a_missing_config_or_network_needs_no_docker(app: SettingsApp):
+    for section, advice in (
+        ("configs", "with `file:"),
+        ("networks", "remove `external: true`"),
+    ):
+        web = f"services: {{web: {{image: web, {section}: [a]}}}}"
+        with pytest.raises(InvalidArgument, match=advice):
+            await app.deploy(f"{web}\n{section}: {{a: {{external: true}}}}")

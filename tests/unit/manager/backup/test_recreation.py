@@ -374,7 +374,7 @@ def test_node_gets_the_labels_of_its_namesake_once():
 @pytest.mark.parametrize(
     ("constraint", "remedy"),
     [
-        ("node.labels.disk==ssd", "docker node update --label-add disk=ssd NODE"),
+        ("node.labels.disk==ssd", "shoal node label NODE disk=ssd"),
         ("node.hostname == host-n1", "--constraint-rm 'node.hostname == host-n1' web"),
     ],
 )

@@ -98,3 +98,12 @@ async def test_older_manager_is_refused():
 async def test_copy_into_a_backup_or_through_its_symlink_is_refused(words):
     with pytest.raises(InvalidArgument):
         await copy(Manager(), *words)
+
+
+async def test_copy_from_a_backup_into_a_service_is_refused_with_both_commands():
+    with pytest.raises(InvalidArgument) as refused:
+        await copy(Manager(), "--app", "shop", "web:/uploads/my logo.png", "web:/uploads/")
+    assert str(refused.value).split("`")[1::2] == [
+        "shoal cp --app shop --backup latest 'web:/uploads/my logo.png' .",
+        "shoal cp --app shop './my logo.png' web:/uploads/",
+    ]
