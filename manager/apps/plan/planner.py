@@ -316,7 +316,8 @@ class Planner:
     def _plan_service(self, service: AppService) -> ServiceStep:
         before = self._view.service_named(service.spec.name)
         self._check_schedules(service.spec, before)
-        spec = resolved(self._draft, service.spec, before, service.files)
+        keys = {file.name: file.key for file in service.files if file.section == "secrets"}
+        spec = resolved(self._draft, service.spec, before, keys)
         if own_ids := self._own_ids.get(spec.name):
             spec = with_payload_ids(spec, own_ids)
         if before is not None:

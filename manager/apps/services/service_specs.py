@@ -5,7 +5,6 @@ from shlex import join, quote
 
 from msgspec.structs import replace
 
-from manager.apps.compose.app_spec import MountedFile
 from manager.operations.lookup import visible_networks, visible_payloads
 from manager.operations.service_checks.service_networks import resolve_networks
 from manager.operations.service_checks.spec_defaults import canonical_service
@@ -39,16 +38,18 @@ from shoal.model.volumes.local_volumes import local_volumes
 
 
 def resolved(
-    view: View, spec: ServiceSpec, present: Service | None, files: Iterable[MountedFile] = ()
+    view: View,
+    spec: ServiceSpec,
+    present: Service | None,
+    secret_keys: Mapping[str, str] | None = None,
 ) -> ServiceSpec:
     """Return the spec as it would be stored. An unset replica count keeps its value.
 
-    `files` give the keys of its secrets, for the advice if one is missing.
+    `secret_keys` has the Compose key of each secret by name, for the advice if one is missing.
     """
     if has_open_replicas(spec):
         spec = _with_kept_replicas(view, spec, present)
-    keys = {file.name: file.key for file in files if file.section == "secrets"}
-    return resolve_networks(view, _with_ids(view, canonical_service(spec), keys))
+    return resolve_networks(view, _with_ids(view, canonical_service(spec), secret_keys or {}))
 
 
 def _with_kept_replicas(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
