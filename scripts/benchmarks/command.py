@@ -175,6 +175,12 @@ def _add_regression_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--commit", default=regression.PREVIOUS_RELEASE, help="default: %(default)s"
     )
+    parser.add_argument(
+        "--baseline",
+        default=regression.BASELINE,
+        metavar="COMMIT",
+        help="a second commit to compare with; default: %(default)s",
+    )
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument("--idle-seconds", type=partial(_number_in, range(1, 601)), default=60)
     parser.add_argument(
@@ -395,7 +401,11 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "cost": lambda arguments: cost.cost(arguments.parts, arguments.rounds, _others(arguments)),
     "regression": lambda arguments: regression.regression(
-        arguments.commit, arguments.rounds, arguments.idle_seconds, arguments.tolerance
+        arguments.commit,
+        arguments.baseline,
+        arguments.rounds,
+        arguments.idle_seconds,
+        arguments.tolerance,
     ),
     "start": lambda arguments: start.start(
         arguments.replicas, arguments.rounds, arguments.runtimes, _others(arguments)

@@ -1,6 +1,7 @@
-"""Compare processor time with the previous release, and fail if it has grown.
+"""Compare processor time with the previous release and with 0.5.0, and fail if it has grown.
 
-Each version is a single manager. Both do the same work at the same moment, because the
+The fixed baseline, 0.5.0, keeps the tolerance of each release from adding up.
+Each version is a single manager. All do the same work at the same moment, because the
 processor time of any work varies with the machine's load. The figures are milliseconds of all
 daemons and conmon, and each ratio is the median of the rounds.
 
@@ -30,22 +31,36 @@ from scripts.benchmarks.tools.comparison import (
 )
 from scripts.benchmarks.tools.host import Host
 from shoal.common.host.oci_runtimes import RUNC
-from tests.upgrade.versions import RELEASES
+from tests.upgrade.versions import FIFTH, RELEASES
 
 PREVIOUS_RELEASE = list(RELEASES)[-1]
+BASELINE = FIFTH
 TOLERANCE_PERCENT = 15
 _REPLICAS = 50
 _SERVICES = 200
 _WRITES_PER_ROUND = 3  # these measurements are short, so they vary more
 
 
-def regression(commit: str, rounds: int, idle_seconds: int, tolerance: int) -> dict[str, Any]:
-    """Return the figures of both versions, and `regressions` for those that have grown."""
-    with compared_hosts(Others([commit])) as hosts:
+def regression(
+    commit: str, baseline: str, rounds: int, idle_seconds: int, tolerance: int
+) -> dict[str, Any]:
+    """Return the figures of all versions, and `regressions` for those that have grown."""
+    with compared_hosts(Others(sorted({commit, baseline}))) as hosts:
         idle = _idle(hosts, idle_seconds)  # first, so that no cleanup after writes is counted
         starts = _at_once(hosts, rounds, _start)
         writes = _at_once(hosts, _WRITES_PER_ROUND * rounds, _write)
-    return verdict([starts, writes, idle], commit, tolerance)
+    return verdicts([starts, writes, idle], commit, baseline, tolerance)
+
+
+def verdicts(
+    measured: list[Rounds], commit: str, baseline: str, tolerance: int
+) -> dict[str, Any]:
+    """Return the verdict against `commit`, with that against the baseline under `baseline`."""
+    result = verdict(measured, commit, tolerance)
+    if baseline != commit:
+        result["baseline"] = verdict(measured, baseline, tolerance)
+        result["regressions"] += result["baseline"].pop("regressions")
+    return result
 
 
 def verdict(measured: list[Rounds], commit: str, tolerance: int) -> dict[str, Any]:

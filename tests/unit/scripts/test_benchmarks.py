@@ -3,7 +3,7 @@
 import pytest
 
 from scripts.benchmarks.command import exit_status
-from scripts.benchmarks.regression import PREVIOUS_RELEASE, verdict
+from scripts.benchmarks.regression import BASELINE, PREVIOUS_RELEASE, verdict, verdicts
 from scripts.benchmarks.tools.comparison import by_runtime, summary, take_turns
 from scripts.benchmarks.tools.docker_engine import checked_version
 from tests.upgrade.versions import FOURTH, RELEASES
@@ -30,6 +30,19 @@ def test_regression_names_each_figure_that_has_grown_and_fails(capsys):
 @pytest.mark.parametrize(("today", "status"), [(50, 0), (115, 0), (116, 1)])
 def test_regression_allows_growth_up_to_the_tolerance(today, status):
     assert exit_status(verdict([rounds_of("start", (today, 100))], FOURTH, 15)) == status
+
+
+def test_regression_fails_if_the_growth_of_two_releases_adds_up(capsys):
+    figures = {"shoal": 121, PREVIOUS_RELEASE: 110, BASELINE: 100}
+    measured = [[{name: {"start": figure} for name, figure in figures.items()}]]
+
+    found = verdicts(measured, PREVIOUS_RELEASE, BASELINE, 15)
+
+    assert (found["start"]["ratio"], found["baseline"]["start"]["ratio"]) == (1.1, 1.21)
+    assert exit_status(found) == 1
+    assert capsys.readouterr().err == (
+        "error: start takes 21.0% more CPU time than in 0.5.0; the tolerance is 15%\n"
+    )
 
 
 def test_regression_ignores_one_disturbed_round():
