@@ -54,15 +54,16 @@ def missing_targets(page: Path):
     missing = [file for file in _FILE.findall(text) if not (ROOT / file).exists()]
     for target, anchor in _LINK.findall(text):
         linked = (page.parent / target).resolve() if target else page
-        if not linked.exists() or (anchor and anchor not in anchors(linked)):
+        if not linked.exists() or (anchor and anchor not in anchors(linked.read_text())):
             missing.append(f"{target}#{anchor}")
     return missing
 
 
-def anchors(page: Path) -> set[str]:
-    """Return the anchors that GitHub generates for the page's headings."""
-    titles = re.findall(r"^#+ (.*)$", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+def anchors(text: str) -> set[str]:
+    """Return a page's own anchors, and those that GitHub generates for its headings."""
+    titles = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
+    generated = {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
+    return generated | set(re.findall(r'<a id="([^"]+)">', text))
 
 
 def test_each_guarantee_names_an_existing_test() -> None:

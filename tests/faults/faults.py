@@ -89,7 +89,7 @@ def upgrade(now: Round) -> Iterator[None]:
     now.hosts.sandbox("stop", host)
     now.hosts.sandbox("start", host)
     state = now.hosts.run_directory(host).parent / "state"
-    shutil.rmtree(state / "overlay2")  # as "Back to 0.1" in docs/upgrade.md says
+    shutil.rmtree(state / "overlay2")  # as "Back to 0.1" in docs/upgrade-from-older.md says
     yield
     link.unlink()
     now.hosts.sandbox("stop", host)

@@ -255,7 +255,7 @@ def go_back(shop: Shop, step: Version) -> None:
     assert (cluster.containers(), shop.knot.records()) == (running, records)
     assert len(lan.holders()) == 1
 
-    cluster.docker("m1", "service", "rm", SERVICE)  # as docs/upgrade.md advises
+    cluster.docker("m1", "service", "rm", SERVICE)  # as docs/upgrade-from-older.md advises
     eventually(lan.holders, lambda left: not left)
     for host in ("m1", holder):
         shop.switch(host, TODAY)
