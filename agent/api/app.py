@@ -40,7 +40,7 @@ from agent.backups.files.tunnels import RepositoryTunnels
 from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.engine.engine import Engine
 from agent.image_cleanup.removal import ImageRemoval
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.read_access import ReadAccess
 from agent.images.store import ImageStore
 from shoal.common.aio.late_imports import import_in_thread

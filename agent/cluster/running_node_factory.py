@@ -27,7 +27,7 @@ from agent.engine.tasks import task_volumes
 from agent.engine.tasks.controller import Credentials, EngineControllers
 from agent.floating_ip.state import FloatingHost
 from agent.floating_ip.task_controller import KeepalivedControllers
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.store import ImageStore
 from agent.ingress.path_checks import Ingress, PathChecks
 from agent.ingress.proxy_tasks import ProxyTasks

@@ -10,7 +10,7 @@ from agent.engine.container import Container
 from agent.engine.creation import image_defaults
 from agent.engine.engine import Engine
 from agent.images.image import Image
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from shoal.model.container import ContainerConfig
 from shoal.model.dockerfile.changes import apply_changes
 from shoal.model.errors import ClusterError, Conflict

@@ -16,7 +16,7 @@ from agent.engine.tasks.controller import EngineControllers
 from agent.floating_ip.peer_updater import TICK_SECONDS, PeerUpdater
 from agent.floating_ip.program import is_outdated, prepare_container
 from agent.floating_ip.state import FloatingHost, State
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.ingress.host_mounts import empty_image
 from agent.ingress.proxy_tasks import ProxyTasks
 from agent.ingress.task_controller import prioritize

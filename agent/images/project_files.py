@@ -15,7 +15,7 @@ from pathlib import Path
 from agent.disk.layer_writer import GZIP_MAGIC
 from agent.images.decompression import peek
 from agent.images.image import Image
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.images.unpack import PROJECT_FILES_HEADER
 from shoal.common.aio.uninterrupted import uninterrupted

@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import NamedTuple
 
 from agent.network.connections.half_open import Answer
-from shoal.model.api.node_checks.ingress_checks import FailedCheck, IngressReport, Step
+from shoal.model.api.node_checks.ingress_checks import FailedCheck, IngressReport, PathPart
 
 FAILING_SECONDS = 45.0
 """With the pause before the first failed check, this makes about a minute."""
@@ -18,7 +18,7 @@ TASKS_PER_ROUND, MAX_FAILING_TASKS = 48, 256
 class Check(NamedTuple):
     """One thing to check; the fields are those of `FailedCheck`."""
 
-    step: Step
+    step: PathPart
     address: str = ""
     port: int = 0
 
@@ -52,11 +52,11 @@ class CheckHistory:
         self._checked_at = {check: self._checked_at.get(check, -1.0) for check in checks}
         self._passed_at = {c: at for c, at in self._passed_at.items() if c in self._checked_at}
         self._failures = {c: f for c, f in self._failures.items() if c in self._checked_at}
-        always = [c for c in checks if c.step is not Step.TASK or c in self._failures]
-        others = [c for c in checks if c.step is Step.TASK and c not in self._failures]
+        always = [c for c in checks if c.step is not PathPart.TASK or c in self._failures]
+        others = [c for c in checks if c.step is PathPart.TASK and c not in self._failures]
         is_alert = any(not failure.is_lasting for failure in self._failures.values())
         others.sort(key=self._checked_at.__getitem__)
-        room = MAX_FAILING_TASKS - sum(check.step is Step.TASK for check in always)
+        room = MAX_FAILING_TASKS - sum(check.step is PathPart.TASK for check in always)
         return always + others[: room if is_alert else min(room, TASKS_PER_ROUND)]
 
     def add(self, answers: Mapping[Check, Answer], now: float, timestamp: datetime) -> None:
@@ -66,7 +66,7 @@ class CheckHistory:
             if _has_passed(check, answer):
                 self._passed_at[check] = now
                 self._failures.pop(check, None)
-            elif check.step is Step.PEER and not self._was_open(check, now):
+            elif check.step is PathPart.PEER and not self._was_open(check, now):
                 self._passed_at.pop(check, None)
                 self._failures.pop(check, None)
             else:
@@ -94,7 +94,7 @@ class CheckHistory:
             for check, failure in sorted(self._failures.items())
             if failure.is_lasting
         )
-        peers = [check for check in self._checked_at if check.step is Step.PEER]
+        peers = [check for check in self._checked_at if check.step is PathPart.PEER]
         closed = {c.address for c in peers if c in self._failures or c not in self._passed_at}
         reached = {check.address for check in peers} - closed
         return IngressReport(failed=tuple(failed), reached_nodes=tuple(sorted(reached)))
@@ -102,4 +102,6 @@ class CheckHistory:
 
 def _has_passed(check: Check, answer: Answer) -> bool:
     """At the node's own port, only its Traefik counts: another NAT rule may take the port."""
-    return answer is Answer.OPEN_HERE or (answer is Answer.OPEN and check.step is not Step.PORT)
+    return answer is Answer.OPEN_HERE or (
+        answer is Answer.OPEN and check.step is not PathPart.PORT
+    )

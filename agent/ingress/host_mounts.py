@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from shoal.model.container import ContainerConfig, Mount
 
 

@@ -22,7 +22,7 @@ from agent.network.peer_probe import neighbours
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
-from shoal.model.api.node_checks.ingress_checks import IngressReport, Step
+from shoal.model.api.node_checks.ingress_checks import IngressReport, PathPart
 from shoal.model.ingress.delivery import TO_MANAGERS, Routing
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 
@@ -79,9 +79,11 @@ class PathChecks:
         answers: dict[Check, Answer] = {}
         if ingress and proxy:
             address = _own_address(ingress.network)
-            from_proxy = {Check(Step.PORT, port=port): (address, port) for port in WEB_PORTS}
+            from_proxy = {
+                Check(PathPart.PORT, port=port): (address, port) for port in WEB_PORTS
+            }
             from_proxy |= self._task_ports(proxy.routing, ingress.network)
-            states = {Step.TRAEFIK: proxy.is_silent, Step.ROUTES: proxy.has_old_routes}
+            states = {PathPart.TRAEFIK: proxy.is_silent, PathPart.ROUTES: proxy.has_old_routes}
             answers = {
                 Check(s): Answer.NONE if bad else Answer.OPEN for s, bad in states.items()
             }
@@ -104,7 +106,7 @@ class PathChecks:
         if self._tasks[0] != (routing, network):
             targets = list(routed_tasks(routing, network)) if routing else []
             random.shuffle(targets)
-            self._tasks = (routing, network), {Check(Step.TASK, *t): t for t in targets}
+            self._tasks = (routing, network), {Check(PathPart.TASK, *t): t for t in targets}
         return self._tasks[1]
 
 
@@ -132,7 +134,7 @@ def _peer_ports(ingress: Ingress) -> Iterator[tuple[Check, Target]]:
     ring = neighbours(ingress.network)
     for peer in (*ring[:_PEERS_ON_EACH_SIDE], *ring[-_PEERS_ON_EACH_SIDE:]):
         for port in WEB_PORTS if peer.node not in ingress.silent_nodes else ():
-            yield Check(Step.PEER, peer.node, port), (peer.underlay, port)
+            yield Check(PathPart.PEER, peer.node, port), (peer.underlay, port)
 
 
 def _own_address(network: GatewayNetwork) -> str:

@@ -10,7 +10,7 @@ import msgspec
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.tasks.controller import EngineControllers
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.ingress.hang_watch import Patience
 from agent.ingress.health_url import node_health
 from agent.ingress.path_checks import WEB_PORTS, Ingress

@@ -20,7 +20,7 @@ from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.container import Container
 from agent.engine.tasks.connection_draining import wait_for_connections
 from agent.engine.tasks.controller import EngineController, EngineControllers
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
 from agent.ingress.http3_requests import wait_for_requests
 from agent.ingress.route_applier import MOUNTED, RouteApplier

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.replication.data_path import DataPath, Observation
-from agent.replication.decider import Facts, Plan, decide
+from agent.replication.decider import CopyPlan, Facts, decide
 from agent.replication.peers import Peers
 from agent.replication.saved_state import SavedState, StateStore
 from agent.volumes.replication_interface import VolumeHost
@@ -36,7 +36,7 @@ class Environment(msgspec.Struct, frozen=True, kw_only=True):
     address: Callable[[], str]
     require: Callable[[], Awaitable[None]]
     measure: Callable[[Path], Awaitable[tuple[int, int]]]
-    decide: Callable[[Facts], Plan] = decide
+    decide: Callable[[Facts], CopyPlan] = decide
 
 
 class NodeState:

@@ -19,7 +19,7 @@ from shoal.model.replication.records import Phase, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyRequest
 
 
-class Step(enum.StrEnum):
+class CopyStep(enum.StrEnum):
     """A short step, during which nothing else is decided. None waits for a stalled volume."""
 
     KILL = "stop the volume"
@@ -55,14 +55,14 @@ class Job(enum.StrEnum):
 
 
 SYNC_JOBS = (Job.CATCH_UP, Job.CHECKPOINT)
-"""One of these runs at a time, and `Step.USE_SINK` cancels it."""
+"""One of these runs at a time, and `CopyStep.USE_SINK` cancels it."""
 WORK_JOBS = tuple(job for job in Job if job not in (*SYNC_JOBS, Job.DROP_ORIGINAL))
 """One of these runs at a time."""
 PRIMARY_JOBS = (
     *(Job.CREATE, Job.CONVERT, Job.MOUNT, Job.OPEN, Job.GROW, Job.RELEASE, Job.REVERT),
     *SYNC_JOBS,
 )
-"""`Step.KILL` cancels these."""
+"""`CopyStep.KILL` cancels these."""
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True):
@@ -146,7 +146,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True):
         return any(job in self.jobs or job in self.ending for job in jobs)
 
 
-class Plan(msgspec.Struct, frozen=True, kw_only=True):
+class CopyPlan(msgspec.Struct, frozen=True, kw_only=True):
     """What to do now. With a `step`, decide again after it.
 
     Attributes:
@@ -155,13 +155,13 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         closed: why containers must wait for the volume; empty if they need not.
     """
 
-    step: Step | None = None
+    step: CopyStep | None = None
     jobs: tuple[Job, ...] = ()
     request: CopyRequest | None = None
     closed: str = ""
 
 
-def decide(facts: Facts) -> Plan:
+def decide(facts: Facts) -> CopyPlan:
     """Return what the node does next."""
     if facts.is_primary:
         step, request = _primary_step(facts), _request(facts)
@@ -176,7 +176,7 @@ def decide(facts: Facts) -> Plan:
         jobs.append(sync)
     if _drops_original(facts):
         jobs.append(Job.DROP_ORIGINAL)
-    return Plan(
+    return CopyPlan(
         step=step, jobs=() if step else tuple(jobs), request=request, closed=_closed(facts)
     )
 
@@ -184,23 +184,23 @@ def decide(facts: Facts) -> Plan:
 # -- the primary
 
 
-def _primary_step(facts: Facts) -> Step | None:
+def _primary_step(facts: Facts) -> CopyStep | None:
     seen = facts.observed
     if seen.server is not None:
-        return Step.STOP_SERVER  # rule 2: the old primary must get no more answers
+        return CopyStep.STOP_SERVER  # rule 2: the old primary must get no more answers
     if _must_kill(facts):
-        return Step.KILL
+        return CopyStep.KILL
     if seen.engine and _needs_sink(facts):
-        return Step.USE_SINK
+        return CopyStep.USE_SINK
     if _has_lost_image(facts):
-        return Step.NOTE_LOST_IMAGE
+        return CopyStep.NOTE_LOST_IMAGE
     if _has_needless_job(facts):
-        return Step.CANCEL_WORK
+        return CopyStep.CANCEL_WORK
     if facts.is_busy(WORK_JOBS):
         return None
     if seen.engine:
-        return Step.SEAL if facts.is_flushed and not _should_run(facts) else None
-    return Step.INSPECT_OTHER if facts.has_just_started else _start_step(facts)
+        return CopyStep.SEAL if facts.is_flushed and not _should_run(facts) else None
+    return CopyStep.INSPECT_OTHER if facts.has_just_started else _start_step(facts)
 
 
 def _must_kill(facts: Facts) -> bool:
@@ -228,15 +228,15 @@ def _should_run(facts: Facts) -> bool:
     return not (facts.is_stopping or facts.hands_over or is_converting)
 
 
-def _start_step(facts: Facts) -> Step | None:
+def _start_step(facts: Facts) -> CopyStep | None:
     saved = facts.saved
     is_ready = saved.is_complete and facts.is_held and not facts.may_have_users
     is_ready &= not facts.is_older
     if not is_ready or not _should_run(facts) or facts.is_busy(SYNC_JOBS):
         return None
     if facts.partner is None:
-        return Step.START_ALONE
-    return Step.RESUME if _can_resume(facts) and not facts.is_secondary_down else None
+        return CopyStep.START_ALONE
+    return CopyStep.RESUME if _can_resume(facts) and not facts.is_secondary_down else None
 
 
 def _can_resume(facts: Facts) -> bool:
@@ -339,12 +339,12 @@ def _request_after_work(facts: Facts) -> CopyRequest | None:
 # -- any other node: the secondary, one that was replaced, or one that deletes its copy
 
 
-def _secondary_step(facts: Facts) -> Step | None:
+def _secondary_step(facts: Facts) -> CopyStep | None:
     if facts.has_data_path or any(job in facts.jobs for job in PRIMARY_JOBS):
-        return Step.KILL  # rule 3
+        return CopyStep.KILL  # rule 3
     if facts.observed.server is not None and not _may_serve(facts):
-        return Step.STOP_SERVER
-    return Step.NOTE_LOST_IMAGE if _has_lost_image(facts) else None
+        return CopyStep.STOP_SERVER
+    return CopyStep.NOTE_LOST_IMAGE if _has_lost_image(facts) else None
 
 
 def _may_serve(facts: Facts) -> bool:

@@ -18,10 +18,10 @@ from agent.replication.decider import (
     PRIMARY_JOBS,
     SYNC_JOBS,
     WORK_JOBS,
+    CopyPlan,
+    CopyStep,
     Facts,
     Job,
-    Plan,
-    Step,
 )
 from agent.replication.failures import Failures
 from agent.replication.faults import Faults
@@ -177,7 +177,7 @@ class Replicator:
         tick = TICK_SECONDS if facts.is_primary or failure else SECONDARY_TICK_SECONDS
         return min([tick, *await self._carry_out(plan, facts)])
 
-    async def _carry_out(self, plan: Plan, facts: Facts) -> list[float]:
+    async def _carry_out(self, plan: CopyPlan, facts: Facts) -> list[float]:
         """Take the step and start the jobs; return the seconds for which any must wait."""
         if plan.step is not None:
             if not self._failures.wait(plan.step):
@@ -228,7 +228,7 @@ class Replicator:
 
     def _facts(self) -> Facts:
         copy, node = self.copy, self.copy.node
-        cannot_resume = self._failures.seconds_failing(Step.RESUME) >= RESUME_SECONDS
+        cannot_resume = self._failures.seconds_failing(CopyStep.RESUME) >= RESUME_SECONDS
         is_unanswered = self._is_refused or (cannot_resume and not copy.observed.engine)
         saved = copy.saved
         if self._record.primary != node.id == saved.record.primary:
@@ -263,21 +263,21 @@ class Replicator:
 
     # -- steps
 
-    def _step(self, step: Step, facts: Facts) -> Callable[[], Awaitable[None]]:
+    def _step(self, step: CopyStep, facts: Facts) -> Callable[[], Awaitable[None]]:
         copy = self.copy
         _log.info("volume step", volume=copy.name, step=step.value, epoch=copy.record.epoch)
-        steps: dict[Step, Callable[[], Awaitable[None]]] = {
-            Step.KILL: self._kill,
-            Step.USE_SINK: self._use_sink,
-            Step.STOP_SERVER: copy.local.stop_server,
-            Step.NOTE_LOST_IMAGE: partial(lifecycle.note_lost_image, copy),
-            Step.INSPECT_OTHER: self._inspect_other,
-            Step.START_ALONE: partial(primary.start_alone, copy),
-            Step.RESUME: partial(primary.resume, copy),
-            Step.SEAL: partial(
+        steps: dict[CopyStep, Callable[[], Awaitable[None]]] = {
+            CopyStep.KILL: self._kill,
+            CopyStep.USE_SINK: self._use_sink,
+            CopyStep.STOP_SERVER: copy.local.stop_server,
+            CopyStep.NOTE_LOST_IMAGE: partial(lifecycle.note_lost_image, copy),
+            CopyStep.INSPECT_OTHER: self._inspect_other,
+            CopyStep.START_ALONE: partial(primary.start_alone, copy),
+            CopyStep.RESUME: partial(primary.resume, copy),
+            CopyStep.SEAL: partial(
                 self._seal, is_mirrored=facts.is_mirrored and not facts.is_silent
             ),
-            Step.CANCEL_WORK: self._cancel_work,
+            CopyStep.CANCEL_WORK: self._cancel_work,
         }
         return steps[step]
 
@@ -327,7 +327,7 @@ class Replicator:
         )
         is_temporary = isinstance(error, Unavailable | Conflict) or step in SYNC_JOBS
         self._failures.add(step, reason, is_temporary=is_temporary)
-        if step in (Step.RESUME, Job.CHECKPOINT) and isinstance(error, FailedPrecondition):
+        if step in (CopyStep.RESUME, Job.CHECKPOINT) and isinstance(error, FailedPrecondition):
             self._is_refused = True
         if step in (Job.CONVERT, Job.REVERT) and not is_temporary:
             self._abort_reason = reason

@@ -1,6 +1,6 @@
 """Describes a copy for the managers, who store every change. Pure."""
 
-from agent.replication.decider import Facts, Job, Plan, Step
+from agent.replication.decider import CopyPlan, CopyStep, Facts, Job
 from shoal.model.replication.history import CopyHistory
 from shoal.model.replication.records import Phase
 from shoal.model.replication.reports import Ask, CopyReport, CopyState
@@ -10,7 +10,7 @@ _PROGRESS_STEP = 10
 
 
 def describe(
-    facts: Facts, plan: Plan, last: CopyReport, compared: int, error: str
+    facts: Facts, plan: CopyPlan, last: CopyReport, compared: int, error: str
 ) -> CopyReport:
     """Return the report that follows `last`. `compared`: percent of a running comparison."""
     seen = facts.observed
@@ -41,7 +41,7 @@ def steady(reported: int, value: int, tolerance: int) -> int:
     return reported if reported and value and abs(value - reported) <= tolerance else value
 
 
-def _state(facts: Facts, plan: Plan, error: str) -> CopyState:
+def _state(facts: Facts, plan: CopyPlan, error: str) -> CopyState:
     seen = facts.observed
     if seen.engine and plan.request is not None and plan.request.ask is Ask.DROP:
         return CopyState.STALLED
@@ -53,7 +53,7 @@ def _state(facts: Facts, plan: Plan, error: str) -> CopyState:
         return CopyState.PREPARING  # an error is about the other copy
     if seen.server is not None:
         return CopyState.SERVING
-    waits_for_secondary = plan.step is Step.RESUME or plan.request is not None
+    waits_for_secondary = plan.step is CopyStep.RESUME or plan.request is not None
     if error and not waits_for_secondary:
         return CopyState.FAILED
     return CopyState.PREPARING if facts.is_primary and not facts.hands_over else CopyState.IDLE

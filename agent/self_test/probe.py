@@ -66,7 +66,7 @@ def plain_request(spec: ContainerSpec, name: str) -> ContainerCreate:
 
 
 def container_request(
-    image: str, name: str, gateway: str, features: Collection[steps.Step]
+    image: str, name: str, gateway: str, features: Collection[steps.HostCheck]
 ) -> ContainerCreate:
     """Return the container with these features. It has its network's `name`. Blocking."""
     spec = ContainerSpec()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.runtime.oci.host_limits import check_ulimits
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
@@ -23,7 +23,7 @@ from agent.self_test.leftovers import (
     remove_test_objects,
 )
 from agent.self_test.probe_program import GREETING
-from agent.self_test.steps import Step
+from agent.self_test.steps import HostCheck
 from shoal.common.clock import Clock
 from shoal.common.host.programs.keepalived import find_keepalived
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
@@ -48,7 +48,7 @@ class SelfTest:
         self._maker = ImageMaker(images, clock)
         self._name = f"{NAME_PREFIX}{new_hex_id()[:8]}"
         self._image = self._gateway = ""
-        self._errors: dict[Step, str] = {}
+        self._errors: dict[HostCheck, str] = {}
 
     async def run(self) -> list[SelfTestStep]:
         try:
@@ -82,21 +82,21 @@ class SelfTest:
             async with self._step(steps.KEEPALIVED):
                 await self._try_keepalived(program)
 
-    async def _find_failing(self, features: Sequence[Step]) -> None:
+    async def _find_failing(self, features: Sequence[HostCheck]) -> None:
         """Start a plain container, and add the features one by one."""
         if not await self._try_container(steps.START, ()):
             self._errors = {
                 step: e for step, e in self._errors.items() if e or step.is_essential
             }
             return
-        working: list[Step] = []
+        working: list[HostCheck] = []
         for feature in features:
             is_possible = feature is not steps.PORT or steps.NETWORK in working
             if is_possible and await self._try_container(feature, (*working, feature)):
                 working.append(feature)
 
     @asynccontextmanager
-    async def _step(self, step: Step, seconds: int = _STEP_SECONDS) -> AsyncIterator[None]:
+    async def _step(self, step: HostCheck, seconds: int = _STEP_SECONDS) -> AsyncIterator[None]:
         """Record whether the block fails, and why."""
         self._errors[step] = ""
         try:
@@ -107,7 +107,7 @@ class SelfTest:
         except (ClusterError, OSError, msgspec.DecodeError) as error:
             self._errors[step] = str(error) or repr(error)
 
-    def _passed(self, step: Step) -> bool:
+    def _passed(self, step: HostCheck) -> bool:
         return self._errors.get(step) == ""
 
     async def _add_layer(self, archive: AsyncIterator[bytes]) -> None:
@@ -133,7 +133,7 @@ class SelfTest:
                 return
         raise FailedPrecondition("; ".join(dict.fromkeys(reasons)))
 
-    async def _try_container(self, step: Step, features: Sequence[Step]) -> bool:
+    async def _try_container(self, step: HostCheck, features: Sequence[HostCheck]) -> bool:
         """Run the probe with these features. If it does not start, `step` has failed."""
         await remove_test_containers(self._engine)
         async with self._step(step):
@@ -190,7 +190,7 @@ class SelfTest:
         finally:
             await attachment.detach()
 
-    def _record(self, report: probe.Report, features: Sequence[Step]) -> None:
+    def _record(self, report: probe.Report, features: Sequence[HostCheck]) -> None:
         errors = self._errors
         errors[steps.LISTEN] = report.listen
         if self._passed(steps.OPAQUE) and report.files != probe.VISIBLE_FILES:

@@ -15,7 +15,7 @@ _USER_NAMESPACE = (
 )
 
 
-class Step(NamedTuple):
+class HostCheck(NamedTuple):
     """`action` completes "this host can". If it `is_essential`, no container runs without."""
 
     action: str
@@ -35,44 +35,46 @@ class Step(NamedTuple):
         )
 
 
-UNPACK = Step("unpack an image layer", f"{_FILE_SYSTEM} with free space", is_essential=True)
-START = Step(
+UNPACK = HostCheck(
+    "unpack an image layer", f"{_FILE_SYSTEM} with free space", is_essential=True
+)
+START = HostCheck(
     "start a container",
     "correct what `shoal doctor` reports about the kernel and programs. If the error is from"
     " crun or runc, set `default_runtime` to the other one in /etc/shoal/host.toml, and run"
     f" `shoal restart`. If it is from a mount, {_FILE_SYSTEM}",
     is_essential=True,
 )
-OPAQUE = Step("hide the files that an image layer deletes", _FILE_SYSTEM)
-OPTIONS = Step(
+OPAQUE = HostCheck("hide the files that an image layer deletes", _FILE_SYSTEM)
+OPTIONS = HostCheck(
     "start a container with the ingress's options",
     f"{_DENIALS}; or keep the ingress on other nodes with `shoal ingress on --node-label`",
 )
-LABEL = Step(
+LABEL = HostCheck(
     "keep its own AppArmor profiles off containers",
     "Shoal runs a copy of crun from its state directory: give that free space, and mount it"
     " without noexec. Shoal itself must run without a profile",
 )
-LISTEN = Step("listen on a port in a container", _DENIALS)
-NETWORK = Step(
+LISTEN = HostCheck("listen on a port in a container", _DENIALS)
+NETWORK = HostCheck(
     "connect a container to a network",
     "run `modprobe -a bridge veth nft_chain_nat`; after a kernel upgrade, reboot first",
 )
-RESOLVE = Step(
+RESOLVE = HostCheck(
     "resolve a container's name",
     f"see the DNS server's errors in `journalctl -u shoal`; if there are none, {_DENIALS}",
 )
-PORT = Step(
+PORT = HostCheck(
     "reach a published port",
     "let the firewall accept packets to and from the interfaces `shoal-*`; `nft list ruleset`"
     " shows its rules",
 )
-MEMORY = Step("apply a memory limit", MEMORY_REMEDY)
-MEMLOCK = Step(
+MEMORY = HostCheck("apply a memory limit", MEMORY_REMEDY)
+MEMLOCK = HostCheck(
     "let a container lock unlimited memory, as Elasticsearch's Compose files ask",
     f"if an app needs that, {lxc_remedy('memlock', 'unlimited')}",
 )
-KEEPALIVED = Step(
+KEEPALIVED = HostCheck(
     "run keepalived, which a floating IP needs",
     "install the distribution's keepalived, 2.2.7 or later, and remove other ones from PATH."
     " If it does not watch a file, raise the sysctl fs.inotify.max_user_instances",

@@ -15,7 +15,7 @@ import structlog
 from agent.runtime.task_controller import Controller, Crashed, OwnerEnded, RuntimeFailure
 from agent.task import state_machine
 from agent.task.local_restarts import RestartDelays, WaitUntilStored
-from agent.task.state_machine import Outcome, Step
+from agent.task.state_machine import Outcome, TaskStep
 from agent.task_delays import reporting_delays
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.waiting import wait_for_condition
@@ -90,10 +90,10 @@ class TaskManager:
     async def run(self) -> None:
         """Run the task; return once it was removed from this host."""
         delays: Iterator[float] = iter(())
-        delayed: Step | None = None
+        delayed: TaskStep | None = None
         while True:
             step = self._step()
-            if step is Step.NOTHING:
+            if step is TaskStep.NOTHING:
                 await self._wait_for_other_step(step)
                 continue
             self._set_status(state_machine.begin(self._status, step, self._clock.now()))
@@ -103,7 +103,7 @@ class TaskManager:
             self._set_status(
                 state_machine.finish(self._status, step, outcome, self._clock.now())
             )
-            if step is Step.REMOVE and not outcome.error:
+            if step is TaskStep.REMOVE and not outcome.error:
                 return
             if self._step() is not step or outcome.restarted:
                 continue
@@ -111,7 +111,7 @@ class TaskManager:
                 delays, delayed = RETRIES.delays(self._rng), step
             await self._pause(step, next(delays))
 
-    def _step(self) -> Step:
+    def _step(self) -> TaskStep:
         return state_machine.step(self._task.desired_state, self._status.state)
 
     def _set_status(self, status: TaskStatus) -> None:
@@ -128,18 +128,18 @@ class TaskManager:
         self._status = status
         self._report(self._task.id, status)
 
-    async def _wait_for_other_step(self, step: Step) -> None:
+    async def _wait_for_other_step(self, step: TaskStep) -> None:
         """Wait until the state machine requires a different step."""
         await wait_for_condition(self._changed, lambda: self._step() is not step)
 
-    async def _pause(self, step: Step, seconds: float) -> None:
+    async def _pause(self, step: TaskStep, seconds: float) -> None:
         try:
             async with asyncio.timeout(seconds):
                 await self._wait_for_other_step(step)
         except TimeoutError:
             return
 
-    async def _attempt(self, step: Step) -> Outcome | None:
+    async def _attempt(self, step: TaskStep) -> Outcome | None:
         """Run a step; return None if another step interrupted it."""
         async with asyncio.TaskGroup() as group:
             work = group.create_task(self._run_step(step), name=f"{step} {self._task.id}")
@@ -148,9 +148,9 @@ class TaskManager:
             work.cancel()
         return None if work.cancelled() else work.result()
 
-    async def _watch(self, step: Step, is_over: Callable[[], bool]) -> None:
+    async def _watch(self, step: TaskStep, is_over: Callable[[], bool]) -> None:
         """Wait for a step, and report the progress of a pull or copy whenever it changes."""
-        if step not in (Step.PREPARE, Step.START):
+        if step not in (TaskStep.PREPARE, TaskStep.START):
             await wait_for_condition(self._changed, is_over)
             return
         await asyncio.sleep(0)  # the step begins, so that its first value is no progress
@@ -165,7 +165,7 @@ class TaskManager:
     def _report_delay(self, reason: str) -> None:
         self._set_status(state_machine.with_delay(self._status, reason, self._clock.now()))
 
-    async def _run_step(self, step: Step) -> Outcome:
+    async def _run_step(self, step: TaskStep) -> Outcome:
         error, retryable, restarted = "", False, False
         try:
             with reporting_delays(self._report_delay):
@@ -198,7 +198,7 @@ class TaskManager:
         if not await wait_for_condition(self._changed, lambda: self._task.drained, seconds):
             _log.warning("task not drained in time", task=self._task.id, seconds=seconds)
 
-    async def _call_and_restart(self, step: Step) -> bool:
+    async def _call_and_restart(self, step: TaskStep) -> bool:
         """Do a step. After a crash, restart the container unless a manager can replace it."""
         try:
             return await self._call_controller(step)
@@ -222,20 +222,20 @@ class TaskManager:
         seconds = self._restart_delays.after_crash(self._task)
         return await self._wait_until_stored(self._task.id, seconds)
 
-    async def _call_controller(self, step: Step) -> bool:
+    async def _call_controller(self, step: TaskStep) -> bool:
         """Do a step; return True if a wait ended because a user restarted the container."""
         match step:
-            case Step.PREPARE:
+            case TaskStep.PREPARE:
                 await self._controller.prepare()
-            case Step.START:
+            case TaskStep.START:
                 await self._controller.start()
-            case Step.WAIT:
+            case TaskStep.WAIT:
                 return not await self._controller.wait()
-            case Step.STOP:
+            case TaskStep.STOP:
                 await self._wait_until_drained()
                 await self._controller.shutdown()
-            case Step.REMOVE:
+            case TaskStep.REMOVE:
                 await self._controller.remove()
-            case Step.NOTHING:
+            case TaskStep.NOTHING:
                 pass
         return False

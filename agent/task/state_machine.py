@@ -27,7 +27,7 @@ from shoal.model.states import TaskState, is_terminal
 from shoal.model.stored_causes import CLOSED_PORTS, Why, parse_cause
 
 
-class Step(StrEnum):
+class TaskStep(StrEnum):
     """What the task manager does next."""
 
     PREPARE = "prepare"
@@ -58,34 +58,34 @@ class _Row(msgspec.Struct, frozen=True):
     """A table row: the step to run from state `since` up to the next row's state."""
 
     since: TaskState
-    step: Step
+    step: TaskStep
 
 
 _FORWARD = (
-    _Row(TaskState.NEW, Step.PREPARE),
-    _Row(TaskState.READY, Step.START),
-    _Row(TaskState.RUNNING, Step.WAIT),
-    _Row(TaskState.COMPLETE, Step.NOTHING),
+    _Row(TaskState.NEW, TaskStep.PREPARE),
+    _Row(TaskState.READY, TaskStep.START),
+    _Row(TaskState.RUNNING, TaskStep.WAIT),
+    _Row(TaskState.COMPLETE, TaskStep.NOTHING),
 )
 
 _STEPS: Mapping[TaskState, tuple[_Row, ...]] = {
     TaskState.READY: (
-        _Row(TaskState.NEW, Step.PREPARE),
-        _Row(TaskState.READY, Step.NOTHING),
+        _Row(TaskState.NEW, TaskStep.PREPARE),
+        _Row(TaskState.READY, TaskStep.NOTHING),
         # A task that has started was meant to run before; its state never goes back.
-        _Row(TaskState.STARTING, Step.START),
-        _Row(TaskState.RUNNING, Step.WAIT),
-        _Row(TaskState.COMPLETE, Step.NOTHING),
+        _Row(TaskState.STARTING, TaskStep.START),
+        _Row(TaskState.RUNNING, TaskStep.WAIT),
+        _Row(TaskState.COMPLETE, TaskStep.NOTHING),
     ),
     TaskState.RUNNING: _FORWARD,
     TaskState.COMPLETE: _FORWARD,
     TaskState.SHUTDOWN: (
-        _Row(TaskState.NEW, Step.STOP),
-        _Row(TaskState.COMPLETE, Step.NOTHING),
+        _Row(TaskState.NEW, TaskStep.STOP),
+        _Row(TaskState.COMPLETE, TaskStep.NOTHING),
     ),
     TaskState.REMOVE: (
-        _Row(TaskState.NEW, Step.STOP),
-        _Row(TaskState.COMPLETE, Step.REMOVE),
+        _Row(TaskState.NEW, TaskStep.STOP),
+        _Row(TaskState.COMPLETE, TaskStep.REMOVE),
     ),
 }
 
@@ -100,17 +100,17 @@ class _Effect(msgspec.Struct, frozen=True):
     failed: TaskState | None = None
 
 
-_EFFECTS: Mapping[Step, _Effect] = {
-    Step.PREPARE: _Effect(
+_EFFECTS: Mapping[TaskStep, _Effect] = {
+    TaskStep.PREPARE: _Effect(
         TaskState.PREPARING, "preparing", TaskState.READY, "prepared", TaskState.REJECTED
     ),
-    Step.START: _Effect(
+    TaskStep.START: _Effect(
         TaskState.STARTING, Why.STARTING().text, TaskState.RUNNING, "started", TaskState.FAILED
     ),
-    Step.WAIT: _Effect(None, "", TaskState.COMPLETE, "finished", TaskState.FAILED),
-    Step.STOP: _Effect(None, "", TaskState.SHUTDOWN, "shutdown", None),
-    Step.REMOVE: _Effect(),
-    Step.NOTHING: _Effect(),
+    TaskStep.WAIT: _Effect(None, "", TaskState.COMPLETE, "finished", TaskState.FAILED),
+    TaskStep.STOP: _Effect(None, "", TaskState.SHUTDOWN, "shutdown", None),
+    TaskStep.REMOVE: _Effect(),
+    TaskStep.NOTHING: _Effect(),
 }
 
 
@@ -119,12 +119,12 @@ def accepted(now: datetime) -> TaskStatus:
     return TaskStatus(state=TaskState.ACCEPTED, timestamp=now, message="accepted")
 
 
-def step(desired: TaskState, state: TaskState) -> Step:
+def step(desired: TaskState, state: TaskState) -> TaskStep:
     """Return the next step for a task in `state` that should reach `desired`."""
     return next(row.step for row in reversed(_STEPS[desired]) if state >= row.since)
 
 
-def begin(status: TaskStatus, step: Step, now: datetime) -> TaskStatus:
+def begin(status: TaskStatus, step: TaskStep, now: datetime) -> TaskStatus:
     """Return the status while a step is running."""
     effect = _EFFECTS[step]
     if effect.during is None or status.state >= effect.during:
@@ -153,12 +153,12 @@ def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
     return replace(status, timestamp=now, err=reason)
 
 
-def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> TaskStatus:
+def finish(status: TaskStatus, step: TaskStep, outcome: Outcome, now: datetime) -> TaskStatus:
     """Return the status after a step. If it is no further, the step is repeated."""
     result = _finish(status, step, outcome, now)
     if not outcome.container.may_run or is_terminal(status.state):
         return result
-    if not is_terminal(result.state) and not (step is Step.WAIT and outcome.error):
+    if not is_terminal(result.state) and not (step is TaskStep.WAIT and outcome.error):
         return result
     updated = with_container(status, outcome.container)
     if parse_cause(status.err).kind is Why.UNHEALTHY:  # managers decide by it
@@ -166,7 +166,7 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
     return with_delay(updated, outcome.error or "its container has not stopped yet", now)
 
 
-def _finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> TaskStatus:
+def _finish(status: TaskStatus, step: TaskStep, outcome: Outcome, now: datetime) -> TaskStatus:
     effect = _EFFECTS[step]
     updated = with_container(status, outcome.container)
     if outcome.restarted:
@@ -180,7 +180,7 @@ def _finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> 
         return _with_retry(updated, outcome, now)
     if state is None or updated.state >= state:
         return updated
-    if step is Step.STOP and parse_cause(updated.err).kind is Why.UNHEALTHY:
+    if step is TaskStep.STOP and parse_cause(updated.err).kind is Why.UNHEALTHY:
         error = Why.STOPPED_UNHEALTHY().text
         return replace(updated, state=TaskState.FAILED, timestamp=now, err=error)
     if outcome.error:

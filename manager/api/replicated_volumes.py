@@ -19,7 +19,7 @@ from manager.orchestration.scheduler.replicated_volumes import exists, replicate
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.volumes.replication import conversion, roles
 from manager.volumes.replication.requests import (
-    Plan,
+    RequestPlan,
     checked_names,
     pending_request,
     plan_removal,
@@ -193,7 +193,7 @@ class ReplicatedVolumeHandlers:
 
 
 async def _store(
-    backend: Backend, plan: Callable[[], Plan], *, only_check: bool
+    backend: Backend, plan: Callable[[], RequestPlan], *, only_check: bool
 ) -> VolumeChange:
     def decide() -> tuple[Group, VolumeChange]:
         made = plan()

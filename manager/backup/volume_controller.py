@@ -46,7 +46,7 @@ from manager.state.keyed_changes import insert
 from manager.volumes.moves import switching_volumes
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.apps.data_work import DataWork
+from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.backups.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
 from shoal.model.changes import Change, Delete, Group, Update

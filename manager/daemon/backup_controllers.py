@@ -9,7 +9,7 @@ from manager.daemon.wiring import ManagerParts
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.apps.data_work import DataWork
+from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.backups.restore_tests import RestoreTestRecord

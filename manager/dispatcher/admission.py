@@ -7,7 +7,7 @@ from ipaddress import ip_address
 import structlog
 from msgspec.structs import replace
 
-from manager.dispatcher.node_holders import Verdict, holder_of, judge, with_holder_heard
+from manager.dispatcher.node_holders import SessionAnswer, holder_of, judge, with_holder_heard
 from manager.state.view import has_mesh
 from manager.store.codec import encode_object
 from manager.store.keys import ROOT
@@ -56,7 +56,7 @@ class Admission:
             Unavailable: it is not yet known whether the holder is alive.
             AlreadyExists: the holder is alive, so this machine is a copy.
         """
-        verdict = Verdict.ADMIT
+        verdict = SessionAnswer.ADMIT
 
         def decide(known: Node, now: datetime) -> NodeHolder:
             nonlocal verdict
@@ -64,10 +64,10 @@ class Admission:
             return record
 
         record = await self._store(node, decide)
-        if record is None or verdict is Verdict.ADMIT:
+        if record is None or verdict is SessionAnswer.ADMIT:
             return
         holder = record.machine
-        if verdict is Verdict.WAIT:
+        if verdict is SessionAnswer.WAIT:
             cause = Why.MAY_BE_COPY(detail=f"{holder}: it takes over if that one stays off")
             raise Unavailable(cause.text, retry_after=1.0)
         _log.warning("copy of a node refused", node=node, copy=str(machine), holder=str(holder))

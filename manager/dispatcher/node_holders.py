@@ -32,7 +32,7 @@ LATE_HEARTBEAT = timedelta(seconds=1)
 MOST_CLAIMS = 8
 
 
-class Verdict(Enum):
+class SessionAnswer(Enum):
     """The answer to a machine that asks for a session."""
 
     ADMIT = auto()
@@ -48,26 +48,28 @@ def holder_of(view: View, node: NodeID) -> NodeHolder | None:
 
 def judge(
     view: View, node: Node, machine: Machine, now: datetime
-) -> tuple[Verdict, NodeHolder]:
+) -> tuple[SessionAnswer, NodeHolder]:
     """Return the answer to a machine, and the node's record after it."""
     if (record := holder_of(view, node.id)) is None:
         identity, incarnation = NodeHolder.id_for(node.id), incarnation_of(view)
-        return Verdict.ADMIT, NodeHolder(id=identity, machine=machine, incarnation=incarnation)
+        return SessionAnswer.ADMIT, NodeHolder(
+            id=identity, machine=machine, incarnation=incarnation
+        )
     if machine.boot_id == record.machine.boot_id:
         record = replace(record, machine=machine if machine.addresses else record.machine)
         is_unproven = _is_return_unproven(record)
-        return Verdict.ADMIT, record if is_unproven else with_holder_heard(record, now)
+        return SessionAnswer.ADMIT, record if is_unproven else with_holder_heard(record, now)
     if _takes_back(record, machine, now):
-        return Verdict.ADMIT, _taken_back(record, machine, now)
+        return SessionAnswer.ADMIT, _taken_back(record, machine, now)
     claim = next((c for c in record.claims if c.machine.boot_id == machine.boot_id), None)
     if claim is None and machine.is_at(record.machine):
-        return Verdict.ADMIT, _taken_by(record, machine, now)
+        return SessionAnswer.ADMIT, _taken_by(record, machine, now)
     claim = claim or Claim(machine=machine, since=now)
     if claim.is_copy and node.state is not NodeState.DOWN:
-        return Verdict.REFUSE, _with_claim(record, replace(claim, is_gone=False))
+        return SessionAnswer.REFUSE, _with_claim(record, replace(claim, is_gone=False))
     if _is_holder_gone(view, node, claim, now) and not _is_awaited(view, record, claim, now):
-        return Verdict.ADMIT, _taken_by(record, machine, now)
-    return Verdict.WAIT, _with_claim(record, claim)
+        return SessionAnswer.ADMIT, _taken_by(record, machine, now)
+    return SessionAnswer.WAIT, _with_claim(record, claim)
 
 
 def with_holder_heard(record: NodeHolder, now: datetime) -> NodeHolder:

@@ -21,8 +21,8 @@ from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
-from shoal.model.apps.data_work import DataWork
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
 from shoal.model.apps.spec_journal import SpecJournal

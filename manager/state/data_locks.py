@@ -2,7 +2,7 @@
 
 from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
-from shoal.model.apps.data_work import DataWork, Stage
+from shoal.model.apps.backup_or_restore import DataWork, Stage
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict

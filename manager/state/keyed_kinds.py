@@ -27,9 +27,9 @@ from shoal.model.access.records import (
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.admin_only_settings import WithheldSettings
+from shoal.model.apps.backup_or_restore import DataWork, VersionBackups
 from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.data_upgrades import DataUpgrades, StopSnapshots
-from shoal.model.apps.data_work import DataWork, VersionBackups
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.files.compose_files import ComposeFiles, app_owner, service_owner

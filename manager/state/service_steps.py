@@ -27,7 +27,7 @@ _SHORT_KEYS = {
 _NAMED = 8
 
 
-class Step(NamedTuple):
+class AdviceStep(NamedTuple):
     """A command to paste, or an `instruction` without a full stop that describes `edits`."""
 
     command: str = ""
@@ -58,11 +58,13 @@ def removal(key: str, item: str) -> ComposeEdit:
     return ComposeEdit(key=key, old=item)
 
 
-def deploy_step(view: View, app: str) -> Step:
+def deploy_step(view: View, app: str) -> AdviceStep:
     """Return the step that deploys an app's project again."""
     if (branch := view.keyed(GitBranch, app)) is not None:
-        return Step(branch.command("sync"))
-    return Step(join(("shoal", "deploy", "--app", app)), "run it in the project's directory")
+        return AdviceStep(branch.command("sync"))
+    return AdviceStep(
+        join(("shoal", "deploy", "--app", app)), "run it in the project's directory"
+    )
 
 
 def how_to_deploy(view: View, app: str) -> str:
@@ -83,50 +85,50 @@ class ServiceSteps:
         self._target = f"{app}/{self._key}"
         self.app = app if is_deployed_app(view, app) else ""
 
-    def _either(self, shoal: Sequence[str], docker: Sequence[str]) -> Step:
+    def _either(self, shoal: Sequence[str], docker: Sequence[str]) -> AdviceStep:
         if self.app:
-            return Step(join(("shoal", *shoal, self._target)))
-        return Step(join(("docker", "service", *docker, self._spec.name)))
+            return AdviceStep(join(("shoal", *shoal, self._target)))
+        return AdviceStep(join(("docker", "service", *docker, self._spec.name)))
 
-    def change(self, flags: Sequence[str], *edits: ComposeEdit) -> Step:
+    def change(self, flags: Sequence[str], *edits: ComposeEdit) -> AdviceStep:
         """Change the spec: an app's with `edits`, others with `docker service update`."""
         if not self.app:
             return self._either((), ("update", *flags))
         own = tuple(edit.of(self.app, self._key) for edit in edits)
         what = first_names([_described(edit) for edit in own], _NAMED)
         then = how_to_deploy(self._view, self.app)
-        return Step(instruction=f"in the Compose file, {what}; then {then}", edits=own)
+        return AdviceStep(instruction=f"in the Compose file, {what}; then {then}", edits=own)
 
-    def scale(self, replicas: int) -> Step:
+    def scale(self, replicas: int) -> AdviceStep:
         lasting = self.change(
             ("--replicas", str(replicas)), setting("deploy.replicas", str(replicas))
         )
         if not self.app:
             return lasting
         command = join(("shoal", "scale", f"{self._target}={replicas}"))
-        return Step(command, f"to keep that number: {lasting.instruction}", lasting.edits)
+        return AdviceStep(command, f"to keep that number: {lasting.instruction}", lasting.edits)
 
-    def restart(self) -> Step:
+    def restart(self) -> AdviceStep:
         """Replace the tasks. For a job, that ends its run."""
         if not is_job(self._spec):
             return self._either(("app", "restart"), ("update", "--force"))
         if self.app:
-            return Step(f"{self.stop().command} && {self.start().command}")
+            return AdviceStep(f"{self.stop().command} && {self.start().command}")
         return self._either((), ("update", "--detach", "--force"))
 
-    def start(self) -> Step:
+    def start(self) -> AdviceStep:
         """Start tasks that have ended for good."""
         return self._either(("app", "start"), ("update", "--force"))
 
-    def stop(self) -> Step:
+    def stop(self) -> AdviceStep:
         if self.app:
             return self._either(("app", "stop"), ())
-        return Step(join(("docker", "service", "scale", f"{self._spec.name}=0")))
+        return AdviceStep(join(("docker", "service", "scale", f"{self._spec.name}=0")))
 
-    def logs(self) -> Step:
+    def logs(self) -> AdviceStep:
         return self._either(("logs", "--tail", "100"), ("logs", "--tail", "100"))
 
-    def tasks(self) -> Step:
+    def tasks(self) -> AdviceStep:
         return self._either(("ps", "--all"), ("ps", "--no-trunc"))
 
 

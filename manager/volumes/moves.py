@@ -38,8 +38,8 @@ from shoal.model.api.volume_transfer import (
     VolumeHold,
     VolumePlace,
 )
+from shoal.model.apps.backup_or_restore import Stage, rollback_command
 from shoal.model.apps.data_upgrades import DataUpgrades
-from shoal.model.apps.data_work import Stage, rollback_command
 from shoal.model.backups.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound

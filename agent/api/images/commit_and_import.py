@@ -6,7 +6,7 @@ from agent.build.builder.sources import http_sources
 from agent.engine.commit import CommitRequest, Committer
 from agent.engine.engine import Engine
 from agent.images.image import Image
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.on_disk.catalog import familiar, new_tag
 from agent.images.on_disk.name_guard import NameGuard
 from agent.images.project_files import store_files

@@ -15,7 +15,7 @@ from agent.engine.creation.container_create import config_of_image
 from agent.engine.engine import Engine
 from agent.image_cleanup.removal import ImageRemoval
 from agent.images.image import Image, parse_rfc3339, unix_seconds
-from agent.images.new_image import image_config
+from agent.images.image_maker import image_config
 from agent.images.platforms import Platform
 from agent.images.project_files import holds_project_files
 from agent.images.pull.puller import check_platform

@@ -36,7 +36,7 @@ from agent.disk.state_files import empty
 from agent.disk.tree_removal import temporary_directory
 from agent.engine.engine import Engine
 from agent.images.image import Image
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.on_disk.catalog import familiar
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs

@@ -3,8 +3,8 @@
 import msgspec
 
 from agent.images.image import Image
+from agent.images.image_maker import Draft, image_config
 from agent.images.manifest import DOCUMENT_LIMIT
-from agent.images.new_image import Draft, image_config
 from shoal.model.errors import InvalidArgument
 
 _MAX_TOTAL = 16 << 20

@@ -17,8 +17,8 @@ from agent.build.builder import copy_program, layer_split
 from agent.build.builder.copy_plan import Copy, Member, plan_copy
 from agent.engine.files import chroot
 from agent.images.image import Image
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.layer_archives import NewLayer
-from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.images.written_files import USUAL_PATH_LENGTH, LayerFiles
 from agent.runtime.oci.rootfs import open_inside

@@ -9,7 +9,7 @@ from collections.abc import Hashable
 from weakref import WeakValueDictionary
 
 from agent.build.builder.request import BuildRequest
-from agent.images.new_image import Draft
+from agent.images.image_maker import Draft
 
 _MAX_GROUPS = 20
 

@@ -23,7 +23,7 @@ from agent.build.builder.run_step import BuildContainers, CommandFailed
 from agent.build.builder.runnable_platforms import emulator_advice
 from agent.engine.creation.container_create import config_of_image
 from agent.images.image import Image, platform_of
-from agent.images.new_image import Draft, ImageMaker, image_config
+from agent.images.image_maker import Draft, ImageMaker, image_config
 from agent.images.platforms import Platform
 from agent.images.written_files import WrittenFiles
 from shoal.common.clock import Clock

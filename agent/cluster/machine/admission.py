@@ -9,7 +9,7 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster.admitted_machine import (
-    Standing,
+    AdmissionState,
     record_admission,
     standing_of_machine,
 )
@@ -55,10 +55,10 @@ class MachineAdmission:
 
     async def _wait(self, on_wait: Callable[[], None]) -> None:
         standing = await asyncio.to_thread(standing_of_machine, self._config)
-        if standing is Standing.ADMITTED:
+        if standing is AdmissionState.ADMITTED:
             return
         on_wait()
-        is_copy = standing is Standing.REFUSED
+        is_copy = standing is AdmissionState.REFUSED
         try:
             while not self._admitted.is_set():
                 self._answered.clear()

@@ -22,7 +22,7 @@ from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.errors import Unavailable
 from shoal.model.services import dockerenv
-from shoal.model.services.dockerenv import Default, Users, Verdict
+from shoal.model.services.dockerenv import Default, DockerenvDecision, Users
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 from shoal.model.volumes.data_mounts import data_paths
 from shoal.model.volumes.option_changes import bound_path
@@ -86,7 +86,7 @@ class DockerenvChoice:
         paths = self.paths.of(self._data_paths(mounts))
         verdict = dockerenv.decide(user, default, {**dict.fromkeys(names), **volumes, **paths})
         if asked is not None:
-            verdict = Verdict(has_file=asked)
+            verdict = DockerenvDecision(has_file=asked)
         for name, users in volumes.items():
             if users is None or dockerenv.is_old(users) or name not in self._volumes:
                 continue

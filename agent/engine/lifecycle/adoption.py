@@ -9,7 +9,7 @@ from agent.engine.execs import Execs
 from agent.engine.grace_periods import grace_period
 from agent.engine.lifecycle.commands import Lifecycle
 from agent.engine.lifecycle.container_start import ContainerStarter
-from agent.engine.lifecycle.retries import Retries, Step, Work
+from agent.engine.lifecycle.retries import RetriedAction, Retries, Work
 from shoal.common.aio.concurrent import run_all
 
 _AT_ONCE = 8
@@ -33,7 +33,7 @@ class Adoption:
         await run_all(self._adopt(container) for container in containers)
 
     async def _adopt(self, container: Container) -> None:
-        steps: list[Step] = [
+        steps: list[RetriedAction] = [
             partial(self._lifecycle.adopt, container),
             partial(self._stop_damaged, container),
             partial(self._starter.resume_dns, container),

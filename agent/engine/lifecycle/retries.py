@@ -31,7 +31,7 @@ _REMEDY = Remedy(
     command="shoal doctor",
 )
 
-Step = Callable[[], Awaitable[object]]
+RetriedAction = Callable[[], Awaitable[object]]
 
 
 class Work(Enum):
@@ -57,7 +57,11 @@ class Retries(TaskOwner):
         self._jobs: dict[tuple[str, Work], _Job] = {}
 
     def start(
-        self, container: Container, work: Work, steps: Sequence[Step], seconds: float = 0
+        self,
+        container: Container,
+        work: Work,
+        steps: Sequence[RetriedAction],
+        seconds: float = 0,
     ) -> asyncio.Event:
         """Begin the work, which may take `seconds`, unless it is in progress.
 
@@ -70,7 +74,7 @@ class Retries(TaskOwner):
         return self._jobs[key].tried
 
     async def run(
-        self, container: Container, work: Work, steps: Sequence[Step], seconds: float
+        self, container: Container, work: Work, steps: Sequence[RetriedAction], seconds: float
     ) -> None:
         """Wait for the work. After a failure or `seconds`, it goes on in the background."""
         with suppress(TimeoutError):
@@ -78,7 +82,7 @@ class Retries(TaskOwner):
                 await self.start(container, work, steps, seconds).wait()
 
     async def _finish(
-        self, key: tuple[str, Work], steps: Sequence[Step], seconds: float
+        self, key: tuple[str, Work], steps: Sequence[RetriedAction], seconds: float
     ) -> None:
         job = self._jobs[key]
         timer = AwakeTimer(max(seconds, _QUIET_SECONDS), job.report)
@@ -104,7 +108,7 @@ class _Job:
         self._problems = problems
         self._reason = UNFINISHED
 
-    async def repeat(self, step: Step) -> None:
+    async def repeat(self, step: RetriedAction) -> None:
         for failures, delay in enumerate(DELAYS.without_jitter()):
             try:
                 await step()

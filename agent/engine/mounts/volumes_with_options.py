@@ -17,7 +17,7 @@ from weakref import WeakValueDictionary
 from msgspec.structs import replace
 
 from agent.engine.mounts import requests
-from agent.engine.mounts.changed_volumes import as_of_task, mount_for_task
+from agent.engine.mounts.task_volume_options import as_of_task, mount_for_task
 from agent.engine.records import MountPoint, Record
 from agent.plugins.shares import BoundPath
 from agent.task_delays import mount_deadline

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import Entry, Kind, with_parents
-from agent.volumes.seeding.plan import Action, Step
+from agent.volumes.seeding.plan import Action, SeedingStep
 from agent.volumes.seeding.seed_files import read_content
 from agent.volumes.seeding.volume_files import (
     PATH_CHANGED,
@@ -22,7 +22,7 @@ from agent.volumes.seeding.volume_files import (
 
 
 def keep_originals(
-    root: Path, originals: Path, staging: Path, steps: Iterable[Step], progress: Progress
+    root: Path, originals: Path, staging: Path, steps: Iterable[SeedingStep], progress: Progress
 ) -> None:
     """Copy each untracked file that is about to be replaced for the first time."""
     for step in steps:

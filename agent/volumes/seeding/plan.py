@@ -35,7 +35,7 @@ class Action(Enum):
     CHMOD = auto()
 
 
-class Step(msgspec.Struct, frozen=True):
+class SeedingStep(msgspec.Struct, frozen=True):
     """One change to a path.
 
     Attributes:
@@ -66,7 +66,7 @@ class OtherUsers(msgspec.Struct, frozen=True, kw_only=True):
     mounted: frozenset[str] = frozenset()
 
 
-class Plan(msgspec.Struct, kw_only=True):
+class SeedingPlan(msgspec.Struct, kw_only=True):
     """The ordered steps of a seeding.
 
     Attributes:
@@ -76,7 +76,7 @@ class Plan(msgspec.Struct, kw_only=True):
     """
 
     files: dict[str, Entry]
-    steps: list[Step] = []
+    steps: list[SeedingStep] = []
     left_out: set[str] = set()
     is_postponed: bool = False
 
@@ -89,7 +89,7 @@ def plan_seeding(
     *,
     keep_untracked: bool,
     edited: Collection[str] = (),
-) -> Plan:
+) -> SeedingPlan:
     """Plan a volume's seeding from its record, its current files and the new seed.
 
     `record` must be reconciled with `found`. `keep_untracked` keeps previously seeded files
@@ -140,7 +140,7 @@ class _Planner:
     def __init__(
         self, record: Record, found: Entries, seed: Entries, others: OtherUsers
     ) -> None:
-        self.plan = Plan(files=dict(record.files))
+        self.plan = SeedingPlan(files=dict(record.files))
         self._is_written = record.summary.is_written
         self._seeded = dict(record.files)
         self._present = dict(found)
@@ -164,7 +164,7 @@ class _Planner:
         if path in self._others.mounted:
             self.plan.is_postponed = True
             return
-        self.plan.steps.append(Step(Action.DELETE, path, present, None))
+        self.plan.steps.append(SeedingStep(Action.DELETE, path, present, None))
         self._children[parent_of(path)] -= 1
         del self._present[path], self._seeded[path]
 
@@ -181,13 +181,15 @@ class _Planner:
                 self.plan.left_out.add(path)
         elif seeded is None or present is None:
             self._add(
-                Step(Action.CREATE, path, None, entry, entry.mode, self._owner(path, entry))
+                SeedingStep(
+                    Action.CREATE, path, None, entry, entry.mode, self._owner(path, entry)
+                )
             )
         else:
             is_pinned = path in self._others.pinned and present.kind is entry.kind is Kind.FILE
             action = Action.REWRITE if is_pinned else Action.REPLACE
             mode = _mode(seeded, present, entry)
-            self._add(Step(action, path, present, entry, mode, present.owner))
+            self._add(SeedingStep(action, path, present, entry, mode, present.owner))
 
     def _keep_content(self, path: str, seeded: Entry, entry: Entry) -> None:
         self.plan.files[path] = seeded = replace(seeded, is_tracked=entry.is_tracked)
@@ -198,10 +200,12 @@ class _Planner:
         has_mode = entry.kind in (Kind.FILE, Kind.DIRECTORY)
         if has_mode and not is_data and not self._is_protected(path):
             mode = _mode(seeded, present, entry)
-            step = Step(Action.CHMOD, path, present, replace(seeded, mode=entry.mode), mode)
+            step = SeedingStep(
+                Action.CHMOD, path, present, replace(seeded, mode=entry.mode), mode
+            )
             self.plan.steps.append(step)
 
-    def _add(self, step: Step) -> None:
+    def _add(self, step: SeedingStep) -> None:
         self.plan.steps.append(step)
         if step.seeded is not None:
             self._seeded[step.path] = step.seeded

@@ -18,7 +18,7 @@ from agent.volumes.image_content import is_empty
 from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import ROOT, Entries, Entry, Kind, is_directory, same_content
 from agent.volumes.seeding.originals import keep_originals
-from agent.volumes.seeding.plan import Action, OtherUsers, Plan, plan_seeding
+from agent.volumes.seeding.plan import Action, OtherUsers, SeedingPlan, plan_seeding
 from agent.volumes.seeding.record import (
     MAX_UNTRACKED_FILES,
     Record,
@@ -200,7 +200,7 @@ class SeededVolume:
         if not seed.edits and not plan.is_postponed:
             self.record_file.delete_originals()
 
-    def _run(self, plan: Plan, summary: Summary, unpacked: UnpackedSeed) -> None:
+    def _run(self, plan: SeedingPlan, summary: Summary, unpacked: UnpackedSeed) -> None:
         """Run the steps and record their results in the plan."""
         with self._staging() as staging:
             runner = StepRunner(self._root, staging, plan.steps, self._progress)

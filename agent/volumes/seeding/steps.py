@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from agent.disk import renames
 from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import Kind, is_directory, parent_of, same_content
-from agent.volumes.seeding.plan import Action, Step
+from agent.volumes.seeding.plan import Action, SeedingStep
 from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, read_content
 from agent.volumes.seeding.volume_files import (
     PATH_CHANGED,
@@ -49,7 +49,7 @@ class StepRunner:
     """Changes the volume in `root`; `staging` is an empty directory on its file system."""
 
     def __init__(
-        self, root: Path, staging: Path, steps: Sequence[Step], progress: Progress
+        self, root: Path, staging: Path, steps: Sequence[SeedingStep], progress: Progress
     ) -> None:
         self._root = root
         self._staging = staging
@@ -105,7 +105,7 @@ class StepRunner:
     def _staged(self, number: int) -> str:
         return f"{self._staging}/{number}"
 
-    def _run(self, step: Step, staged: str, directory: int, name: str) -> Result:
+    def _run(self, step: SeedingStep, staged: str, directory: int, name: str) -> Result:
         if step.present is None:
             renames.rename_new(staged, name, target_directory=directory)
             return Result.DONE
@@ -128,10 +128,10 @@ class StepRunner:
                     return Result.CHANGED
                 return _swap(step, staged, directory, name, held, file if is_leased else None)
 
-    def _is_unchanged(self, step: Step, held: int) -> bool:
+    def _is_unchanged(self, step: SeedingStep, held: int) -> bool:
         return same_content(step.present, inspect(held, [step.present], self._progress))
 
-    def _rewrite(self, step: Step, staged: str, held: int) -> bool:
+    def _rewrite(self, step: SeedingStep, staged: str, held: int) -> bool:
         """Write in place, unless the file has hard links or a process has it open."""
         before = os.fstat(held)
         if before.st_nlink != 1 or not self._is_unchanged(step, held):
@@ -176,7 +176,7 @@ def _lease(file: int, kind: int) -> bool:
 
 
 def _swap(
-    step: Step, staged: str, directory: int, name: str, held: int, leased: int | None
+    step: SeedingStep, staged: str, directory: int, name: str, held: int, leased: int | None
 ) -> Result:
     """Atomically replace or delete an entry; undo that if the app just touched it."""
     if step.action is Action.DELETE:

@@ -31,8 +31,8 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.deploys import DataRollbackPlan, DataRollbackRequest
 from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.backup_or_restore import ROLLBACK_RUN, rollback_command
 from shoal.model.apps.data_upgrades import DataSwitch
-from shoal.model.apps.data_work import ROLLBACK_RUN, rollback_command
 from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError

@@ -2,7 +2,7 @@
 
 from manager.state.data_locks import work_of
 from manager.state.view import View, is_stopped
-from shoal.model.apps.data_work import ROLLBACK_RUN
+from shoal.model.apps.backup_or_restore import ROLLBACK_RUN
 from shoal.model.apps.versions import app_of
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout

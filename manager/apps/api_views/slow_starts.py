@@ -10,7 +10,7 @@ from manager.apps.history.version_backups import backups_of
 from manager.state.lifecycle.begun_migrations import interruptions
 from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
 from manager.state.view import View
-from shoal.model.apps.data_work import rollback_command
+from shoal.model.apps.backup_or_restore import rollback_command
 from shoal.model.apps.first_starts import Migration
 from shoal.model.apps.versions import app_of
 from shoal.model.apps.warnings import warning_notices

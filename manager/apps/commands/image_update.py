@@ -22,7 +22,7 @@ from manager.state.view import View
 from manager.store.tables import tables_of
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps.deploys import DeployRequest, UpdateRequest, Verdict
-from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.apps.updates import ScheduledUpdates, update_command
 from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability

@@ -6,7 +6,7 @@ from zlib import crc32
 from manager.apps.history.releases import History
 from manager.state.keyed_changes import edit
 from manager.state.view import View
-from shoal.model.apps.data_work import DataWork, Stage, VersionBackup, VersionBackups
+from shoal.model.apps.backup_or_restore import DataWork, Stage, VersionBackup, VersionBackups
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change
 from shoal.model.defaults import image_of

@@ -15,7 +15,7 @@ from manager.apps.intents.kinds import Deploy
 from manager.apps.volumes.shared_seeds import reseeded_services
 from manager.state.view import View
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import ProjectOrigin

@@ -9,7 +9,7 @@ from manager.apps.files.edits import Converted, edited_spec
 from manager.apps.intents.kinds import Edit
 from manager.apps.services.spec_entries import with_current_payloads
 from manager.state.view import View
-from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.apps.files.compose_files import NOT_KEPT
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import InvalidArgument

@@ -11,7 +11,7 @@ from manager.apps.services.shared_objects import Payloads
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.state.view import View
 from shoal.model.api.apps.canaries import CanaryOptions
-from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.changes import Change

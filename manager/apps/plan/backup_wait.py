@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from manager.apps.plan.steps import ServiceStep
 from manager.state.view import View
-from shoal.model.apps.data_work import LONGER_WAIT, BackupRule, DataWork, wait_text
+from shoal.model.apps.backup_or_restore import LONGER_WAIT, BackupRule, DataWork, wait_text
 from shoal.model.backups.backup_work import MOST_ON_A_NODE, BackupWork
 from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.shoal_labels import BACKUP_WAIT, duration

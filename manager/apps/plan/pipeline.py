@@ -35,10 +35,10 @@ from manager.apps.intents.transitions import next_state, specs_to_configure, sto
 from manager.apps.intents.update import check_update
 from manager.apps.networks.external_networks import check_external_networks
 from manager.apps.plan.address_survey import survey_addresses
+from manager.apps.plan.backup_or_restore import with_data_work
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.checkout_risks import checkout_risks
 from manager.apps.plan.container_data import with_container_data
-from manager.apps.plan.data_work import with_data_work
 from manager.apps.plan.databases.guard import guarded
 from manager.apps.plan.databases.passwords import with_password_risks
 from manager.apps.plan.databases.survey import survey_databases

@@ -58,7 +58,7 @@ from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from shoal.model.apps.data_work import DataWork
+from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.members.groups import certain_members
 from shoal.model.apps.one_shot import keeping_one_shot

@@ -14,7 +14,7 @@ from manager.apps.rollout.service_stops import starting
 from manager.state.data_locks import awaited_work
 from manager.state.view import View, is_stopped
 from shoal.common.clock import Clock
-from shoal.model.apps.data_work import DataWork, Stage
+from shoal.model.apps.backup_or_restore import DataWork, Stage
 from shoal.model.apps.versions import VersionState
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group, Update

@@ -12,7 +12,7 @@ from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.lifecycle.service_calls import used_services
 from manager.state.lifecycle.service_data import mounts_volume, ran_before_restore
 from manager.state.view import View
-from shoal.model.apps.data_work import ROLLBACK_RUN
+from shoal.model.apps.backup_or_restore import ROLLBACK_RUN
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.defaults import is_job

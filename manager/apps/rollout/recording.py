@@ -23,8 +23,8 @@ from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
+from shoal.model.apps.backup_or_restore import DataWork, Stage
 from shoal.model.apps.change_order import RolloutOrder, StepOrder
-from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.changes import Change, Update
 from shoal.model.ingress.handovers import AppRoutes

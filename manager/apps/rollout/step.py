@@ -39,7 +39,7 @@ from shoal.model.volumes.data_mounts import Storage, data_mounts
 _BUSY = (Phase.CANARY, Phase.REMOVING, Phase.WATCHING)
 
 
-class Step(NamedTuple):
+class RolloutDecision(NamedTuple):
     """Until `wake_at`, only a change of the view can lead to another result."""
 
     writes: list[Write]
@@ -49,7 +49,7 @@ class Step(NamedTuple):
 
 def step(
     view: View, rollout: Rollout, states: States, now: datetime, outcomes: Outcomes
-) -> Step:
+) -> RolloutDecision:
     """Decide what a rollout does next. It asks for no write that is among the `outcomes`."""
     stored, version = rollout.stored, None
     if stored is not None and stored.is_last_version:
@@ -60,7 +60,7 @@ def step(
     )
     at = Situation(view, rollout, states, outcomes, alarm, wanted, [], list(states.notices))
     states = _Pass(at).run()
-    return Step(at.writes, states, alarm.wake_at)
+    return RolloutDecision(at.writes, states, alarm.wake_at)
 
 
 class _Pass:

@@ -25,7 +25,7 @@ from manager.backup.cluster_restore import (
 from manager.backup.cluster_restore.new_authorities import with_new_authorities
 from manager.backup.cluster_restore.new_source import reading_from
 from manager.backup.cluster_restore.node_choice import NodeChoice
-from manager.backup.cluster_restore.separation import Step
+from manager.backup.cluster_restore.separation import SeparationStep
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore.restore_plan import check_request
 from manager.ca.authorities import Authorities
@@ -87,7 +87,7 @@ def steps(
     info: ManagerInfo,
     incarnation: int,
     now: datetime,
-) -> tuple[Step, ...]:
+) -> tuple[SeparationStep, ...]:
     """Return the steps that turn the backup into the new cluster, in order."""
     known = {task.id for task in backup.tasks() if task.node_id is not None}
     return (
@@ -282,7 +282,7 @@ class Restorer(Struct, frozen=True):
         self.identities.save(identity)
         unfinished_restore_path(self.config).unlink()
 
-    async def _apply(self, all_steps: Iterable[Step]) -> View:
+    async def _apply(self, all_steps: Iterable[SeparationStep]) -> View:
         memory = Memory()
         feed, commit = Feed(self.kv, memory, self.rng), Commit(self.kv, memory, self.ids)
         async with stoppable_group() as group:

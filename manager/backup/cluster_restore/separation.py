@@ -53,7 +53,7 @@ from shoal.model.volumes.locations import (
     VolumeClaim,
 )
 
-Step = Callable[[View], Iterable[Change]]
+SeparationStep = Callable[[View], Iterable[Change]]
 
 _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
     *(MeshSettings, MeshMember, NodeAddresses, ConstraintWaivers, Alert, OneOff),
@@ -64,7 +64,7 @@ _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
 _ORPHANED = "its node belongs to the cluster from whose backup this one was created"
 
 
-def steps(backup: View, record: Recreation) -> tuple[Step, ...]:
+def steps(backup: View, record: Recreation) -> tuple[SeparationStep, ...]:
     """Return the steps that leave no node, in order. `record` comes from `record_of`."""
     now = record.created_at
     return (

@@ -17,7 +17,7 @@ from manager.state.data_locks import awaited_work
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, is_stopped
 from manager.store.memory import Memory
-from shoal.model.apps.data_work import DataWork, KeptSnapshot, Stage
+from shoal.model.apps.backup_or_restore import DataWork, KeptSnapshot, Stage
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Update

@@ -22,8 +22,8 @@ from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.backup_or_restore import KeptSnapshot, VersionBackup
 from shoal.model.apps.data_upgrades import DataSwitch
-from shoal.model.apps.data_work import KeptSnapshot, VersionBackup
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule

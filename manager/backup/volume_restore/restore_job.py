@@ -47,7 +47,7 @@ from manager.state.keyed_changes import put
 from manager.state.view import is_stopped, primary_of
 from shoal.common.aio.copy_watch import begin_counting, replacing_data
 from shoal.model.api.volume_backups import BackupSource, RestoreState
-from shoal.model.apps.data_work import ROLLBACK_RUN, KeptSnapshot
+from shoal.model.apps.backup_or_restore import ROLLBACK_RUN, KeptSnapshot
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.changes import Change, Update

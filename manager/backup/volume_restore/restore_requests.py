@@ -26,7 +26,7 @@ from shoal.model.api.volume_backups import (
     app_command,
 )
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.apps.data_work import Stage
+from shoal.model.apps.backup_or_restore import Stage
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume

@@ -10,8 +10,8 @@ from manager.apps.history.releases import History
 from manager.apps.history.version_backups import backups_of
 from manager.backup.volume_restore.kept_files import Returns
 from manager.state.view import View
+from shoal.model.apps.backup_or_restore import VersionBackup
 from shoal.model.apps.data_upgrades import StopSnapshots
-from shoal.model.apps.data_work import VersionBackup
 from shoal.model.apps.versions import AppVersion
 from shoal.model.formats.wording import utc_text
 

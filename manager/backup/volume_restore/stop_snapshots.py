@@ -19,8 +19,8 @@ from manager.state.keyed_changes import edit
 from manager.state.view import View
 from shoal.common.aio.copy_watch import unmeasured
 from shoal.common.aio.stalls import awake_timeout
+from shoal.model.apps.backup_or_restore import DataWork, KeptSnapshot
 from shoal.model.apps.data_upgrades import StopSnapshots
-from shoal.model.apps.data_work import DataWork, KeptSnapshot
 from shoal.model.changes import Change
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.volumes.copy_progress import CopyKind

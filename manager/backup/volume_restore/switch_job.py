@@ -27,8 +27,8 @@ from manager.state.view import View, is_stopped
 from shoal.common.aio.copy_watch import replacing_data
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.backup_or_restore import KeptSnapshot
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy
-from shoal.model.apps.data_work import KeptSnapshot
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change

@@ -19,7 +19,7 @@ from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.restores import running_restore
 from manager.state.view import View
-from shoal.model.apps.data_work import BackupRule, DataWork, KeptSnapshot, Stage
+from shoal.model.apps.backup_or_restore import BackupRule, DataWork, KeptSnapshot, Stage
 from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord
 from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.changes import Change, Update

@@ -11,7 +11,7 @@ from manager.orchestration.controller_runner import Jobs, Reconcile
 from manager.state.data_locks import awaited_work
 from manager.state.view import View
 from shoal.common.clock import monotonic
-from shoal.model.apps.data_work import Stage
+from shoal.model.apps.backup_or_restore import Stage
 from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.ids import NodeID
 

@@ -29,7 +29,7 @@ UNAVAILABLE_DELAYS = (10, 60, 300, 900, 1800)
 REFUSED_DELAYS = (120, 360, 1200, 3600, 3600, 3 * 3600, 6 * 3600)
 
 
-class Plan(Struct, frozen=True, kw_only=True):
+class CertificatePlan(Struct, frozen=True, kw_only=True):
     """Due certificate work: store changes, domains to sign or order, and when to run next."""
 
     changes: tuple[Change, ...]
@@ -38,7 +38,7 @@ class Plan(Struct, frozen=True, kw_only=True):
     wake_at: datetime | None
 
 
-def plan(inventory: Inventory, now: datetime) -> Plan:
+def plan(inventory: Inventory, now: datetime) -> CertificatePlan:
     """Return the certificate work that is due; the most overdue orders come first."""
     to_order = {name for name in map(inventory.ordered_as, inventory.names) if name}
     due = {name: renewal_time(inventory, name, now) for name in to_order}
@@ -51,7 +51,7 @@ def plan(inventory: Inventory, now: datetime) -> Plan:
     orphans = inventory.renewals.keys() - set(map(renewal_id, inventory.certificates))
     changes += [(Delete(inventory.renewals[key]), EPOCH) for key in sorted(orphans)]
     times = [*orders.values(), *signatures.values(), *(at for _, at in changes)]
-    return Plan(
+    return CertificatePlan(
         changes=tuple(change for change, at in changes if at <= now),
         sign=_due(signatures, now),
         order=_due(orders, now),

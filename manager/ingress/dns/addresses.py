@@ -43,14 +43,14 @@ class Health(Enum):
     FAILING = auto()
 
 
-class Standing(Struct, frozen=True):
+class AddressHealth(Struct, frozen=True):
     """An address has had its health since `since`, as far as this leader has seen."""
 
     health: Health
     since: datetime
 
 
-Standings = Mapping[NodeAddress, Standing]
+Standings = Mapping[NodeAddress, AddressHealth]
 
 
 def observe(
@@ -86,7 +86,7 @@ def observe(
     return {
         entry: old
         if (old := before.get(entry)) and old.health is health
-        else Standing(health, now)
+        else AddressHealth(health, now)
         for entry, health in found.items()
     }
 

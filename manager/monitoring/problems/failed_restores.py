@@ -9,7 +9,7 @@ from manager.state.data_locks import broken_swap, way_out
 from manager.state.view import View, is_stopped
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.api.volume_backups import app_command
-from shoal.model.apps.data_work import DataWork
+from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.backups.unfinished_restores import RestoreFailure, UnfinishedRestore
 
 

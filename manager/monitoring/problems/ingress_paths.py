@@ -20,7 +20,7 @@ from manager.monitoring.problems.wording import listed, sentences
 from manager.state.serving import gets_requests
 from manager.state.view import View, is_lost, is_shutting_down
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.node_checks.ingress_checks import FailedCheck, Step
+from shoal.model.api.node_checks.ingress_checks import FailedCheck, PathPart
 from shoal.model.api.problems import OF_INGRESS_PATH, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import routes_of
@@ -117,19 +117,25 @@ def _reported(view: View, usages: Mapping[NodeID, HostUsage]) -> list[_Failure]:
         n.id: n for n in view.nodes() if not is_lost(n) and not is_shutting_down(view, n.id)
     }
     serving = {node.id for node in ingress_nodes(view)}
-    has_tasks = any(check.step == Step.TASK for checks in reports.values() for check in checks)
+    has_tasks = any(
+        check.step == PathPart.TASK for checks in reports.values() for check in checks
+    )
     tasks = _tasks_by_address(view) if has_tasks else {}
     found = []
     for source in nodes.values():
         for check in reports.get(source.id, ()):
-            if check.step == Step.PEER:
+            if check.step == PathPart.PEER:
                 if target := nodes.get(NodeID(check.address)):
                     found.append(_Failure(check, source, target))
-            elif source.id in serving and check.step == Step.TASK:
+            elif source.id in serving and check.step == PathPart.TASK:
                 task = _task_at(view, tasks.get(check.address, ()), check)
                 if task and task.node_id in nodes:
                     found.append(_Failure(check, source, nodes[task.node_id], task))
-            elif source.id in serving and check.step in (Step.PORT, Step.TRAEFIK, Step.ROUTES):
+            elif source.id in serving and check.step in (
+                PathPart.PORT,
+                PathPart.TRAEFIK,
+                PathPart.ROUTES,
+            ):
                 found.append(_Failure(check, source, source))
     return found
 
@@ -174,16 +180,16 @@ def _current(view: View, facts: Facts) -> list[_Failure]:
 
     # A node without a Traefik only passes on the failure of a node that has one.
     serving = {node.id for node in ingress_nodes(view)}
-    can_forward = bool(serving) and all(f.check.step != Step.PORT for f in failures)
+    can_forward = bool(serving) and all(f.check.step != PathPart.PORT for f in failures)
 
     def counts(failure: _Failure) -> bool:
         check, target = failure.check, failure.target
         is_taken = any((p.protocol, p.port) == ("tcp", check.port) for p in target.taken_ports)
-        if check.step == Step.PEER:
+        if check.step == PathPart.PEER:
             is_closed = target.id not in reached and target.id not in starting
             is_own_fault = target.id in serving or can_forward
             return is_public and is_closed and is_own_fault and not is_taken
-        return not (check.step == Step.PORT and is_taken)
+        return not (check.step == PathPart.PORT and is_taken)
 
     return list(filter(counts, failures))
 
@@ -207,7 +213,7 @@ def _path_problem(
 ) -> Problem:
     to_tasks = [failure for failure in failures if failure.task]
     steps = {failure.check.step for failure in failures}
-    is_closed = bool(steps & {Step.PEER, Step.PORT, Step.TRAEFIK})
+    is_closed = bool(steps & {PathPart.PEER, PathPart.PORT, PathPart.TRAEFIK})
     if is_closed:
         title = f"The ingress on {node.name} does not answer"
     elif to_tasks:
@@ -224,7 +230,7 @@ def _path_problem(
         if found.is_certain or end is node
     )
     actions = [Action(label="Check the host", command=on_host(view, node, "shoal doctor"))]
-    if steps & {Step.TRAEFIK, Step.ROUTES} and (proxy := proxy_service(view)):
+    if steps & {PathPart.TRAEFIK, PathPart.ROUTES} and (proxy := proxy_service(view)):
         actions.append(ServiceActions(view, [proxy.spec]).logs())
     return Problem(
         id=OF_INGRESS_PATH + node.id,
@@ -243,19 +249,19 @@ def _symptoms(node: Node, failures: Sequence[_Failure]) -> Iterator[str]:
     by_step: dict[str, list[_Failure]] = defaultdict(list)
     for failure in failures:
         by_step[failure.check.step].append(failure)
-    if Step.TRAEFIK in by_step:
+    if PathPart.TRAEFIK in by_step:
         yield "Its Traefik has answered no request for a minute"
-    if Step.ROUTES in by_step:
+    if PathPart.ROUTES in by_step:
         yield "Its Traefik has not accepted the current routes, and uses earlier ones"
-    if own := by_step.get(Step.PORT):
+    if own := by_step.get(PathPart.PORT):
         yield f"For a minute, no connection to {_ports(own)} of {node.name} has reached Traefik"
-    elif peers := by_step.get(Step.PEER):
+    elif peers := by_step.get(PathPart.PEER):
         yield (
             f"For a minute, {listed(sorted({f.source.name for f in peers}))} could not connect"
             f" to {_ports(peers)} of {node.name}, which worked before. If you have blocked that"
             " on purpose, this problem ends after a day"
         )
-    if tasks := by_step.get(Step.TASK):
+    if tasks := by_step.get(PathPart.TASK):
         yield (
             f"For a minute, Traefik on {listed(sorted({f.source.name for f in tasks}))} has not"
             f" reached the running tasks of {listed(sorted({f.service for f in tasks}))} on"

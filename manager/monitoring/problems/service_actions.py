@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.state.service_steps import (
+    AdviceStep,
     ServiceSteps,
-    Step,
     addition,
     deploy_step,
     how_to_deploy,
@@ -36,7 +36,7 @@ from shoal.model.spec.task import SecretReference
 _ANY_KEY = setting("")
 
 
-def action_of(label: str, *steps: Step) -> Action:
+def action_of(label: str, *steps: AdviceStep) -> Action:
     """Return the action that consists of all these steps."""
     commands = dict.fromkeys(step.command for step in steps if step.command)
     instructions = dict.fromkeys(capitalized(step.instruction) for step in steps)
@@ -55,7 +55,7 @@ def deploy_again(view: View, app: str, label: str) -> Action:
 def edit_project(view: View, app: str, label: str, edit: str) -> Action:
     """Return an action for a change of the Compose file that is no single key."""
     instruction = f"in the Compose file, {edit}; then {how_to_deploy(view, app)}"
-    return action_of(label, Step(instruction=instruction))
+    return action_of(label, AdviceStep(instruction=instruction))
 
 
 class ServiceActions:
@@ -77,7 +77,10 @@ class ServiceActions:
         return Request(path=path.removesuffix("?"), body=body)
 
     def _for_each(
-        self, label: str, step: Callable[[ServiceSteps], Step], request: Request | None = None
+        self,
+        label: str,
+        step: Callable[[ServiceSteps], AdviceStep],
+        request: Request | None = None,
     ) -> Action:
         return replace(action_of(label, *map(step, self._steps)), request=request)
 
@@ -87,7 +90,7 @@ class ServiceActions:
         return self._for_each("Roll back", lambda own: own.change(["--rollback"]), request)
 
     def resume(self) -> Action:
-        def step(own: ServiceSteps) -> Step:
+        def step(own: ServiceSteps) -> AdviceStep:
             return deploy_step(self._view, own.app) if own.app else own.change(())
 
         return self._for_each("Resume", step, self._request(SERVICE_RESUME))
@@ -96,7 +99,7 @@ class ServiceActions:
         """Clear the last update's status. For an app, only the dashboard does that."""
         request = self._request(SERVICE_RESUME)
         return self._for_each(
-            "Dismiss", lambda own: Step() if own.app else own.change(()), request
+            "Dismiss", lambda own: AdviceStep() if own.app else own.change(()), request
         )
 
     def restart(self, label: str = "Restart") -> Action:
@@ -131,17 +134,17 @@ class ServiceActions:
             ),
         )
 
-    def _login_steps(self, spec: ServiceSpec, registry: str) -> list[Step]:
+    def _login_steps(self, spec: ServiceSpec, registry: str) -> list[AdviceStep]:
         own = ServiceSteps(self._view, spec)
         if not own.app:
             update = own.change(["--with-registry-auth", "--force"])
-            return [Step(f"docker login {quote(registry)}"), update]
+            return [AdviceStep(f"docker login {quote(registry)}"), update]
         if (branch := self._view.keyed(GitBranch, own.app)) is None:
             login = ["registry", "login", registry]
         else:
             login = ["git", "login", branch.source, parse_reference(image_of(spec)).name]
         command = join(("shoal", *login, "--username", "USER"))
-        return [Step(command), deploy_step(self._view, own.app)]
+        return [AdviceStep(command), deploy_step(self._view, own.app)]
 
     def move_port(self, port: PortConfig, free: int) -> Action:
         same = f"target={port.target_port},protocol={protocol_of(port)}"
@@ -170,20 +173,22 @@ class ServiceActions:
             ),
         )
 
-    def _secret_steps(self, secret: SecretReference, successor: str) -> list[Step]:
+    def _secret_steps(self, secret: SecretReference, successor: str) -> list[AdviceStep]:
         """A stored secret takes the place of the project's, in all later deploys."""
         own, name = self._steps[0], secret.secret_name
         app = app_of(self._specs[0].labels)
         key = secret_key(app, name)
         if key and self._view.keyed(AppSettings, app) is not None:
-            return [Step(join(("shoal", "secret", "set", key, "--app", app)))]
+            return [AdviceStep(join(("shoal", "secret", "set", key, "--app", app)))]
         if own.app:
             then = how_to_deploy(self._view, app)
             where = "the file or variable that the Compose file names under `secrets`"
-            return [Step(instruction=f"correct the value of {name} in {where}; then {then}")]
+            return [
+                AdviceStep(instruction=f"correct the value of {name} in {where}; then {then}")
+            ]
         added = f"source={successor},target={secret.file.name if secret.file else name}"
         return [
-            Step(f"docker secret create {quote(successor)} FILE"),
+            AdviceStep(f"docker secret create {quote(successor)} FILE"),
             own.change(["--secret-rm", name, "--secret-add", added]),
         ]
 

@@ -26,7 +26,7 @@ from shoal.model.api.problems import (
     Problem,
     ProblemKind,
 )
-from shoal.model.apps.data_work import rollback_command
+from shoal.model.apps.backup_or_restore import rollback_command
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import endpoint_of, image_content, image_registry
 from shoal.model.formats.wording import utc_text

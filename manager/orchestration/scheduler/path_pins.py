@@ -8,8 +8,8 @@ from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.state.service_steps import (
     CONSTRAINTS,
     LABELS,
+    AdviceStep,
     ServiceSteps,
-    Step,
     addition,
     removal,
 )
@@ -71,7 +71,9 @@ def written_paths(view: View, spec: ServiceSpec) -> set[str]:
     return {path for path in pinned if host_paths(spec)[path].is_writable}
 
 
-def leave_step(view: View, spec: ServiceSpec, rule: PathRule, target: str = "NODE") -> Step:
+def leave_step(
+    view: View, spec: ServiceSpec, rule: PathRule, target: str = "NODE"
+) -> AdviceStep:
     """Return the step that moves a pinned service to another node."""
     identity, hostname = next(iter(rule.nodes.items()))
     # The label is a list, so it cannot hold a name with a space or a comma.

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import can_abandon, meets_constraints
 from manager.state.member_groups import group_of
-from manager.state.service_steps import CONSTRAINTS, LABELS, ServiceSteps, Step, addition
+from manager.state.service_steps import CONSTRAINTS, LABELS, AdviceStep, ServiceSteps, addition
 from manager.state.serving import is_on_down_node
 from manager.state.view import View
 from manager.state.writer_handover import has_started
@@ -63,7 +63,7 @@ class VolumeAdvice(NamedTuple):
 
     move: str
     restore: str
-    abandon: Step
+    abandon: AdviceStep
     abandoned: str
     binds: str = ""
     is_member: bool = False

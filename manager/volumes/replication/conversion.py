@@ -17,7 +17,7 @@ from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.state.view import View
 from manager.volumes.replication.notices import failover_obstacles
 from manager.volumes.replication.requests import (
-    Plan,
+    RequestPlan,
     check_not_held,
     check_usable,
     find_replicated,
@@ -84,10 +84,10 @@ def _node_with(view: View, name: str) -> Node:
 
 def plan_replication(
     view: View, request: ReplicateRequest, inspected: Mapping[str, PlainVolume]
-) -> Plan:
+) -> RequestPlan:
     """Plan the conversion; `inspected` has each of `volumes_to_convert`."""
     check_managers(view)
-    nodes, plan = volumes_to_convert(view, request), Plan()
+    nodes, plan = volumes_to_convert(view, request), RequestPlan()
     for name in request.volumes:
         if (node := nodes.get(name)) is None:
             _add_replicated(view, find_replicated(view, name), plan)
@@ -117,7 +117,7 @@ def plan_replication(
     return plan
 
 
-def _add_replicated(view: View, volume: ReplicatedVolume, plan: Plan) -> None:
+def _add_replicated(view: View, volume: ReplicatedVolume, plan: RequestPlan) -> None:
     """Let a repeated command wait for the conversion that it has begun."""
     pending = pending_request(view, volume.name)
     if volume.record.phase is Phase.REVERTING or (pending and pending.action is Action.REVERT):
@@ -193,14 +193,14 @@ def _check_nodes(view: View, name: str, node: Node, size: int) -> None:
         raise FailedPrecondition(f"volume {name} cannot be replicated: {reason}")
 
 
-def plan_reversion(view: View, request: ReplicateRequest) -> Plan:
+def plan_reversion(view: View, request: ReplicateRequest) -> RequestPlan:
     """Plan `--off`. It also cancels a conversion, and forgets one that has failed."""
     if request.node or request.size:
         raise InvalidArgument(
             "--off takes neither --node nor --size: the plain volume is made on the node that"
             " has the primary copy. To choose another node, first run `shoal volume move`"
         )
-    plan, reverted = Plan(), list[str]()
+    plan, reverted = RequestPlan(), list[str]()
     for name in request.volumes:
         if (volume := view.keyed(ReplicatedVolume, name)) is None:
             _add_plain(view, name, plan)
@@ -218,7 +218,7 @@ def plan_reversion(view: View, request: ReplicateRequest) -> Plan:
     return plan
 
 
-def _add_plain(view: View, name: str, plan: Plan) -> None:
+def _add_plain(view: View, name: str, plan: RequestPlan) -> None:
     request = view.keyed(VolumeRequest, name)
     if request is None and not plain_nodes(view, name):
         raise NotFound(f"no such volume on any node: {name}; see `shoal volume ls`")

@@ -27,7 +27,7 @@ _MAX_VOLUMES, _MAX_NAME = 20, 255
 _NAMED = 8
 
 
-class Plan(msgspec.Struct):
+class RequestPlan(msgspec.Struct):
     """The requests to store and to withdraw, and what to tell the user.
 
     `volumes`: those for which the client waits, also because of an earlier request.
@@ -142,9 +142,9 @@ def stop_effect(view: View, names: Sequence[str], when: str) -> list[str]:
     return [f"{subject.format(first_names(running, _NAMED))} {when}."]
 
 
-def plan_removal(view: View, name: str) -> Plan:
+def plan_removal(view: View, name: str) -> RequestPlan:
     """Plan to delete a volume and all its copies."""
-    volume, plan = find_replicated(view, name), Plan()
+    volume, plan = find_replicated(view, name), RequestPlan()
     record = volume.record
     check_not_held(view, [name])
     for spec in services_using(view, name):

@@ -12,7 +12,7 @@ from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.view import View, is_confirmed
 from manager.volumes.replication.requests import (
-    Plan,
+    RequestPlan,
     check_usable,
     find_replicated,
     pending_request,
@@ -28,7 +28,7 @@ from shoal.model.replication.reports import CopyState
 from shoal.model.replication.requests import Action
 
 
-def plan_move(view: View, request: MoveRequest) -> Plan:
+def plan_move(view: View, request: MoveRequest) -> RequestPlan:
     """Plan a swap of roles, for the named volumes and those that share a service with them."""
     target = _node(view, request.to, "To")
     for name in request.volumes:
@@ -37,7 +37,7 @@ def plan_move(view: View, request: MoveRequest) -> Plan:
                 f"volume {name} is not replicated, so it cannot move with replicated volumes:"
                 " first run `shoal volume replicate` for it"
             )
-    group, plan = group_of(view, request.volumes), Plan(node=target.name)
+    group, plan = group_of(view, request.volumes), RequestPlan(node=target.name)
     volumes = group.volumes
     names = [volume.name for volume in volumes]
     for volume in volumes:
@@ -83,11 +83,11 @@ def _copy_effect(volume: ReplicatedVolume, target: Node) -> Iterator[str]:
         yield f"The copy of {volume.name} on {host} must first catch up."
 
 
-def plan_promotion(view: View, request: PromoteRequest) -> Plan:
+def plan_promotion(view: View, request: PromoteRequest) -> RequestPlan:
     """Plan to use a copy that may lack writes; refuse it while a current copy can be used."""
     node = _node(view, request.node, "Node")
     named = [find_replicated(view, name).name for name in request.volumes]
-    plan = Plan(node=node.name)
+    plan = RequestPlan(node=node.name)
     check_managers(view)
     for volume in group_of(view, named).volumes:
         is_in_use = is_confirmed(view, volume) and volume.record.primary == node.id

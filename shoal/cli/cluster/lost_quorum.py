@@ -30,7 +30,7 @@ from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.cluster import survivors
 from shoal.cli.cluster.nodes import inspect_node, wait_for_role
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
-from shoal.cli.cluster.survivors import Plan
+from shoal.cli.cluster.survivors import RecoveryPlan
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.aio.concurrent import run_by_key
@@ -294,7 +294,7 @@ async def _force(kept: _Host, hosts: Sequence[_Host]) -> None:
     update_cluster(state.cluster.key, save)
 
 
-async def _bring_back(cluster: Client, plan: Plan) -> None:
+async def _bring_back(cluster: Client, plan: RecoveryPlan) -> None:
     """Wait until the other survivors are workers, and promote an even number of them."""
     try:
         await wait_for_role(cluster, plan.kept.node_id)

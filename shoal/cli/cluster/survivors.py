@@ -15,7 +15,7 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import utc_text
 
 
-class Plan(NamedTuple):
+class RecoveryPlan(NamedTuple):
     """The manager that is kept, the others that are left (newest first), and the lost."""
 
     kept: ManagerContact
@@ -28,7 +28,7 @@ class Plan(NamedTuple):
         return self.others[: len(self.others) // 2 * 2]
 
 
-def choose(views: Mapping[str, HostQuorum], keep: str = "") -> Plan:
+def choose(views: Mapping[str, HostQuorum], keep: str = "") -> RecoveryPlan:
     """Plan the recovery. `views` has what each manager that the user reaches sees, by node ID.
 
     `keep` is the user's choice. It overrides every refusal but that of a possible quorum.
@@ -69,7 +69,7 @@ def choose(views: Mapping[str, HostQuorum], keep: str = "") -> Plan:
     members = {manager.node_id for manager in views[kept.node_id].managers}
     others = (m for m in alive if m is not kept and m.node_id in members)
     lost = (m for m in managers.values() if not m.responds and m.node_id in members)
-    return Plan(kept, tuple(others), tuple(lost))
+    return RecoveryPlan(kept, tuple(others), tuple(lost))
 
 
 def _no_intact_copy(
@@ -140,7 +140,7 @@ def names_of(managers: Sequence[ManagerContact]) -> str:
     return ", ".join(sorted(manager.name for manager in managers))
 
 
-def consequences(plan: Plan) -> Iterator[str]:
+def consequences(plan: RecoveryPlan) -> Iterator[str]:
     """Yield what the user has to know before the recovery."""
     kept = plan.kept
     if plan.lost:
@@ -168,7 +168,7 @@ def consequences(plan: Plan) -> Iterator[str]:
         )
 
 
-def next_steps(plan: Plan) -> Iterator[str]:
+def next_steps(plan: RecoveryPlan) -> Iterator[str]:
     """Yield what is left to do afterwards."""
     if plan.lost:
         name = quote(plan.lost[0].name) if len(plan.lost) == 1 else "NODE"

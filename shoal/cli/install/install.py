@@ -18,7 +18,7 @@ from shoal.cli.doctor.network import firewalls
 from shoal.cli.install import links, replication, unit_files
 from shoal.cli.install.layout import own_program
 from shoal.cli.install.packages import package_steps
-from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
+from shoal.cli.install.steps import InstallStep, add_plan_arguments, carry_out
 from shoal.cli.install.upgrade import check_host
 from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import last_start_path, load_last_start
@@ -116,39 +116,43 @@ def firewall_warnings(config: HostConfig) -> Iterator[str]:
         yield f"Warning: {says}.\nTo fix it: {helps}\n"
 
 
-def _link_steps(arguments: argparse.Namespace) -> list[Step]:
+def _link_steps(arguments: argparse.Namespace) -> list[InstallStep]:
     """Plan only changes, since the package runs this whenever Docker's packages change."""
     if arguments.packages_only or arguments.replication or arguments.extra:
         raise InvalidArgument(
             "--links-only installs nothing: leave out --packages-only, --replication and --with"
         )
     if (program := unit_files.unit_program()) not in (None, own_program("shoal")):
-        return [Step(f"leave the links as they are: the host runs from {program}")]
+        return [InstallStep(f"leave the links as they are: the host runs from {program}")]
     paths = links.docker_path_steps(unit_config(), is_required=arguments.docker_socket)
     commands = links.command_steps(program) if own_program("docker").exists() else ()
     return [step for step in (*paths, *commands) if step.action]
 
 
-def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterator[Step]:
+def _service_steps(config: HostConfig, arguments: argparse.Namespace) -> Iterator[InstallStep]:
     if unit_files.is_masked():
-        yield Step(f"leave {UNIT} masked")
+        yield InstallStep(f"leave {UNIT} masked")
         return
     # The package is also installed into images, whose systemd runs later.
     has_unit = has_systemd() or (is_packaged() and shutil.which("systemctl") is not None)
     files = list(unit_files.unit_steps()) if has_unit else []
     yield from files
     if has_unit and not arguments.no_enable and (files or not _is_enabled()):
-        yield Step(f"enable {UNIT} at boot", partial(systemctl, "reenable", UNIT))
+        yield InstallStep(f"enable {UNIT} at boot", partial(systemctl, "reenable", UNIT))
     if not has_systemd():
         program = own_program("shoal")
-        yield Step(f"not start Shoal, because systemd is not running; run `{program} host`")
+        yield InstallStep(
+            f"not start Shoal, because systemd is not running; run `{program} host`"
+        )
     elif arguments.no_start:
         text = f"load {UNIT}, but not start this version; `shoal restart` does"
-        yield Step(text, partial(systemctl, "daemon-reload"))
+        yield InstallStep(text, partial(systemctl, "daemon-reload"))
     elif not main_pid():
-        yield Step(f"start {UNIT}", _restart)
+        yield InstallStep(f"start {UNIT}", _restart)
     elif files or not _runs_this_installation(config):
-        yield Step(f"restart {UNIT}, one manager at a time; containers keep running", _restart)
+        yield InstallStep(
+            f"restart {UNIT}, one manager at a time; containers keep running", _restart
+        )
 
 
 def _is_enabled() -> bool:

@@ -13,7 +13,7 @@ from socket import AF_UNIX
 from socket import socket as new_socket
 
 from shoal.cli.install.layout import own_program
-from shoal.cli.install.steps import Step
+from shoal.cli.install.steps import InstallStep
 from shoal.common.host.config import HostConfig
 from shoal.common.host.service.package_builds import is_packaged
 from shoal.model.errors import FailedPrecondition
@@ -25,7 +25,7 @@ _DOCKER_SNAP = Path("/snap/docker/current")  # its dockerd is in no PATH
 _TMPFILES = Path("/etc/tmpfiles.d/shoal.conf")
 
 
-def command_steps(former: Path | None) -> Iterator[Step]:
+def command_steps(former: Path | None) -> Iterator[InstallStep]:
     """Plan the `shoal` and `docker` symlinks; `former` is the installed unit's program."""
     for name in ("shoal", "docker"):
         link, target = _COMMANDS / name, own_program(name)
@@ -39,12 +39,14 @@ def command_steps(former: Path | None) -> Iterator[Step]:
         )
         if link.exists() and not is_former:
             if name == "shoal" and not link.samefile(target):
-                yield Step(f"leave {link}, which is another program; this one is {target}")
+                yield InstallStep(
+                    f"leave {link}, which is another program; this one is {target}"
+                )
         elif is_former or lacks_docker or not is_packaged():
             yield _link_step(link, target)
 
 
-def docker_path_steps(config: HostConfig, *, is_required: bool) -> Iterator[Step]:
+def docker_path_steps(config: HostConfig, *, is_required: bool) -> Iterator[InstallStep]:
     """Plan symlinks for Docker's paths.
 
     Raises FailedPrecondition if they are required but another program owns them.
@@ -53,32 +55,34 @@ def docker_path_steps(config: HostConfig, *, is_required: bool) -> Iterator[Step
     if owner := _other_owner():
         if is_required:
             raise FailedPrecondition(f"{_SOCKET} cannot point to Shoal: {owner}")
-        yield Step(f"leave {_SOCKET}, since {owner}; use DOCKER_HOST=unix://{socket}")
+        yield InstallStep(f"leave {_SOCKET}, since {owner}; use DOCKER_HOST=unix://{socket}")
         return
     if _target(_SOCKET) != socket:
         yield _link_step(_SOCKET, socket)
     rule = f"L {_SOCKET} - - - - {socket}\n"
     if not _TMPFILES.exists() or _TMPFILES.read_text() != rule:
-        yield Step(f"write {_TMPFILES}, which links {_SOCKET} at boot", partial(_write, rule))
+        yield InstallStep(
+            f"write {_TMPFILES}, which links {_SOCKET} at boot", partial(_write, rule)
+        )
     if _VOLUMES.exists() and not _VOLUMES.is_symlink():
-        yield Step(f"leave {_VOLUMES} as it is; Shoal's volumes are in {volumes}")
+        yield InstallStep(f"leave {_VOLUMES} as it is; Shoal's volumes are in {volumes}")
     elif _target(_VOLUMES) != volumes:
         yield _link_step(_VOLUMES, volumes)
 
 
-def command_removal_steps() -> Iterator[Step]:
+def command_removal_steps() -> Iterator[InstallStep]:
     for name in ("shoal", "docker"):
         if _target(link := _COMMANDS / name) == own_program(name):
-            yield Step(f"remove {link}", link.unlink)
+            yield InstallStep(f"remove {link}", link.unlink)
 
 
-def docker_path_removal_steps(config: HostConfig) -> Iterator[Step]:
+def docker_path_removal_steps(config: HostConfig) -> Iterator[InstallStep]:
     if _TMPFILES.exists():
-        yield Step(f"remove {_TMPFILES}", _TMPFILES.unlink)
+        yield InstallStep(f"remove {_TMPFILES}", _TMPFILES.unlink)
     if _target(_SOCKET) == Path(config.run, "docker.sock"):
-        yield Step(f"remove the link {_SOCKET}", _SOCKET.unlink)
+        yield InstallStep(f"remove the link {_SOCKET}", _SOCKET.unlink)
     if _target(_VOLUMES) == Path(config.state, "volumes"):
-        yield Step(f"remove the link {_VOLUMES}", _unlink_volumes)
+        yield InstallStep(f"remove the link {_VOLUMES}", _unlink_volumes)
 
 
 def _other_owner() -> str:
@@ -100,13 +104,13 @@ def _target(link: Path) -> Path | None:
     return link.readlink() if link.is_symlink() else None
 
 
-def _link_step(link: Path, target: Path) -> Step:
+def _link_step(link: Path, target: Path) -> InstallStep:
     def make() -> None:
         link.parent.mkdir(parents=True, exist_ok=True)
         link.unlink(missing_ok=True)
         link.symlink_to(target)
 
-    return Step(f"link {link} to {target}", make)
+    return InstallStep(f"link {link} to {target}", make)
 
 
 def _write(rule: str) -> None:

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory, TemporaryFile
 
 from shoal.cli.apt_locks import RETRY_SECONDS, WAIT_VARIABLE, lock_obstacle
 from shoal.cli.install.layout import own_program
-from shoal.cli.install.steps import Step
+from shoal.cli.install.steps import InstallStep
 from shoal.common.clock import monotonic
 from shoal.common.host.programs.keepalived import find_keepalived
 from shoal.common.host.service.package_builds import is_packaged
@@ -47,11 +47,11 @@ _POLICY = Path("/usr/sbin/policy-rc.d")
 _SAVED_POLICY = _POLICY.with_name("policy-rc.d.before-shoal")
 
 
-def package_steps(extra: Sequence[str]) -> Iterator[Step]:
+def package_steps(extra: Sequence[str]) -> Iterator[InstallStep]:
     """Plan the missing packages, and the docker CLI if there is none."""
     wanted = [*extra] if is_packaged() else ["etcd-server", *HOST_PACKAGES, *extra]
     if shutil.which("apt-get") is None and wanted:
-        yield Step(
+        yield InstallStep(
             "skip these packages, as there is no apt-get; install them yourself:"
             f" {' '.join(wanted)}"
         )
@@ -62,9 +62,13 @@ def package_steps(extra: Sequence[str]) -> Iterator[Step]:
         installed.add("keepalived")
     if missing := [name for name in dict.fromkeys(wanted) if name not in installed]:
         text = f"install these packages without starting their services: {' '.join(missing)}"
-        yield Step(text, partial(_install_needed, missing, sorted(optional & {*missing})))
+        yield InstallStep(
+            text, partial(_install_needed, missing, sorted(optional & {*missing}))
+        )
     if shutil.which("docker") is None and not own_program("docker").exists():
-        yield Step(f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker)
+        yield InstallStep(
+            f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker
+        )
 
 
 def _installed() -> set[str]:

@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from shoal.cli.install.packages import install_packages
-from shoal.cli.install.steps import Step
+from shoal.cli.install.steps import InstallStep
 from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.programs.debian_archive import KEYRING, RELEASE
@@ -30,7 +30,7 @@ from shoal.model.errors import FailedPrecondition
 _RECENT_SECONDS = 24 * 3600
 
 
-def program_steps() -> Iterator[Step]:
+def program_steps() -> Iterator[InstallStep]:
     """Plan the missing tools, and a safe build of QEMU's programs unless the system has one.
 
     apt does not update a build that was fetched, so it is fetched again once it is a day old.
@@ -44,14 +44,18 @@ def program_steps() -> Iterator[Step]:
         missing.append(PACKAGE)
     if missing := list(dict.fromkeys(missing)):
         text = f"install these packages for replicated volumes: {' '.join(missing)}"
-        yield Step(text, partial(install_packages, missing))
+        yield InstallStep(text, partial(install_packages, missing))
     if needs_build:
         text = f"fetch Debian 13's {STORAGE_DAEMON} into {fetched_directory()}"
-        yield Step(text + (", if that package is too old" if is_debian_13 else ""), _fetch)
+        yield InstallStep(
+            text + (", if that package is too old" if is_debian_13 else ""), _fetch
+        )
 
 
-def self_test_step(config: HostConfig) -> Step:
-    return Step("test that this host can hold replicated volumes", partial(_test, config))
+def self_test_step(config: HostConfig) -> InstallStep:
+    return InstallStep(
+        "test that this host can hold replicated volumes", partial(_test, config)
+    )
 
 
 def _fetch() -> None:

@@ -9,7 +9,7 @@ from shoal.common.host.service.systemd_unit import require_root
 from shoal.model.errors import FailedPrecondition
 
 
-class Step(NamedTuple):
+class InstallStep(NamedTuple):
     """A planned change; `text` follows "Shoal will". Without an action it is only a notice."""
 
     text: str
@@ -21,7 +21,7 @@ def add_plan_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("-y", "--yes", action="store_true", help="do not ask for confirmation")
 
 
-def carry_out(steps: Sequence[Step], arguments: argparse.Namespace) -> None:
+def carry_out(steps: Sequence[InstallStep], arguments: argparse.Namespace) -> None:
     """Print the plan, ask on a terminal, and carry it out unless this is a dry run."""
     if steps:
         lines = (f"  - {step.text}" for step in steps)

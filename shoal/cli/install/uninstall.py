@@ -16,7 +16,7 @@ import msgspec
 
 from shoal.cli.install import links, unit_files
 from shoal.cli.install.layout import own_program
-from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
+from shoal.cli.install.steps import InstallStep, add_plan_arguments, carry_out
 from shoal.cli.sandbox import cgroups, mounts, processes
 from shoal.cli.sandbox.replication import release_loop_devices
 from shoal.common.host.config import HostConfig
@@ -49,21 +49,23 @@ def run(arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _host_steps(config: HostConfig) -> Iterator[Step]:
+def _host_steps(config: HostConfig) -> Iterator[InstallStep]:
     if other := _other_installation(config):
-        yield Step(f"leave the host as it is: it runs from {other}")
+        yield InstallStep(f"leave the host as it is: it runs from {other}")
         return
     has_unit = unit_files.unit_program() is not None and shutil.which("systemctl") is not None
     if Path(config.run, "host.lock").exists():
-        yield Step("stop Shoal and all its containers", partial(_stop, config))
+        yield InstallStep("stop Shoal and all its containers", partial(_stop, config))
         text = "remove their mounts, network devices and firewall rules"
-        yield Step(text, partial(_clean_up, config))
+        yield InstallStep(text, partial(_clean_up, config))
     if has_unit and not unit_files.is_masked():
-        yield Step(f"disable {UNIT}" + ("" if is_packaged() else " and remove it"), _disable)
+        yield InstallStep(
+            f"disable {UNIT}" + ("" if is_packaged() else " and remove it"), _disable
+        )
     yield from links.docker_path_removal_steps(config)
-    yield Step(f"keep volumes, images and the cluster's data in {config.state}")
+    yield InstallStep(f"keep volumes, images and the cluster's data in {config.state}")
     if any((images := config.replicated_volumes / "images").glob("*")):
-        yield Step(
+        yield InstallStep(
             f"keep this host's copies of replicated volumes as disk images in {images};"
             " to get plain directories, run `shoal volume replicate --off` first"
         )

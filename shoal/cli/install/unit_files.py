@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from shoal.cli.install.layout import PACKAGE_COMMAND, own_program
-from shoal.cli.install.steps import Step
+from shoal.cli.install.steps import InstallStep
 from shoal.common.host.service.package_builds import is_packaged
 from shoal.common.host.service.systemd_unit import UNIT, start_command
 from shoal.common.linux.synced_files import replace_file
@@ -51,7 +51,7 @@ def is_masked() -> bool:
     return LOCAL_UNIT.is_char_device()
 
 
-def unit_steps() -> Iterator[Step]:
+def unit_steps() -> Iterator[InstallStep]:
     """Plan the systemd unit file changes needed to start this installation."""
     program, present = own_program("shoal"), _read(LOCAL_UNIT)
     if is_packaged() and unit_program() == program:
@@ -59,12 +59,14 @@ def unit_steps() -> Iterator[Step]:
     kept = _read(_DROP_IN)
     if (changes := local_changes(f"{present}\n{kept}", program)) != kept:
         text = f"keep the unit's local settings in {_DROP_IN}"
-        yield Step(text, partial(_write, _DROP_IN, changes))
+        yield InstallStep(text, partial(_write, _DROP_IN, changes))
     if is_packaged() and present:
-        yield Step(f"remove {LOCAL_UNIT}: the package's unit takes over", LOCAL_UNIT.unlink)
+        yield InstallStep(
+            f"remove {LOCAL_UNIT}: the package's unit takes over", LOCAL_UNIT.unlink
+        )
     elif not is_packaged() and present != unit_text(program):
         text = f"write {LOCAL_UNIT}, which starts {program}"
-        yield Step(text, partial(_write, LOCAL_UNIT, unit_text(program)))
+        yield InstallStep(text, partial(_write, LOCAL_UNIT, unit_text(program)))
 
 
 def _settings(text: str) -> Iterator[tuple[str, str]]:

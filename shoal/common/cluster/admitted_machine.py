@@ -24,7 +24,7 @@ _log = structlog.get_logger(__name__)
 _NO_MACHINE = Machine(boot_id="")
 
 
-class Standing(Enum):
+class AdmissionState(Enum):
     """What the record says about this machine."""
 
     ADMITTED = auto()
@@ -34,7 +34,7 @@ class Standing(Enum):
     """The managers' last answer was a refusal, or the record is damaged."""
 
 
-def standing_of_machine(config: HostConfig) -> Standing:
+def standing_of_machine(config: HostConfig) -> AdmissionState:
     """Compare this machine with the record.
 
     An IP address that is missing is no change, because its network may come up later.
@@ -42,19 +42,19 @@ def standing_of_machine(config: HostConfig) -> Standing:
     admitted = _load(config)
     # COMPAT(stored 0.4): Like a new node, one of a release before 0.5 has no record.
     if admitted is None:
-        return Standing.ADMITTED
+        return AdmissionState.ADMITTED
     if admitted == _NO_MACHINE:
-        return Standing.REFUSED
+        return AdmissionState.REFUSED
     if admitted.boot_id == host_boot_id(Path(config.run)):
-        return Standing.ADMITTED
+        return AdmissionState.ADMITTED
     here = _this_machine(config)
     has_known_addresses = bool(here.addresses) and {*here.addresses} <= {*admitted.addresses}
     is_same = here.hostname == admitted.hostname and has_known_addresses
-    return Standing.ADMITTED if is_same else Standing.CHANGED
+    return AdmissionState.ADMITTED if is_same else AdmissionState.CHANGED
 
 
 def needs_admission(config: HostConfig) -> bool:
-    return standing_of_machine(config) is not Standing.ADMITTED
+    return standing_of_machine(config) is not AdmissionState.ADMITTED
 
 
 def record_admission(config: HostConfig) -> None:

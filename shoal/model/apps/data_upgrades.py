@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec import Struct, field
 
-from shoal.model.apps.data_work import KeptSnapshot
+from shoal.model.apps.backup_or_restore import KeptSnapshot
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject

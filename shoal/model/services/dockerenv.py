@@ -74,7 +74,7 @@ class VolumeUsers(FullJSON, frozen=True, kw_only=True):
     volumes: Mapping[str, Users | None] = field(default_factory=dict)
 
 
-class Verdict(NamedTuple):
+class DockerenvDecision(NamedTuple):
     """`old_volume` is the volume or path because of which a new container lacks the file."""
 
     has_file: bool
@@ -93,7 +93,9 @@ def requested(labels: Mapping[str, str]) -> bool | None:
     return word == "true"
 
 
-def decide(user: str, default: Default, volumes: Mapping[str, Users | None]) -> Verdict:
+def decide(
+    user: str, default: Default, volumes: Mapping[str, Users | None]
+) -> DockerenvDecision:
     """Decide for a container without the label. Its service's own data counts most.
 
     Host paths can only withhold the file: their users outlast a removal and a restore.
@@ -107,7 +109,9 @@ def _is_path(name: str) -> bool:
     return name.startswith("/")
 
 
-def _decide(user: str, default: Default, volumes: Mapping[str, Users | None]) -> Verdict:
+def _decide(
+    user: str, default: Default, volumes: Mapping[str, Users | None]
+) -> DockerenvDecision:
     known = {
         name: users[user]
         for name, users in volumes.items()
@@ -115,12 +119,12 @@ def _decide(user: str, default: Default, volumes: Mapping[str, Users | None]) ->
     }
     old = [name for name, had_file in known.items() if not had_file]
     if known and not old:
-        return Verdict(has_file=True)
+        return DockerenvDecision(has_file=True)
     if default is Default.WITHOUT:
-        return Verdict(has_file=False)
+        return DockerenvDecision(has_file=False)
     if default is Default.UNLESS_OLD_VOLUME:
         old += (name for name, users in volumes.items() if is_old(users))
-    return Verdict(has_file=not old, old_volume=old[0] if old else "")
+    return DockerenvDecision(has_file=not old, old_volume=old[0] if old else "")
 
 
 def is_old(users: Users | None) -> bool:

@@ -27,7 +27,7 @@ from shoal.common.linux.synced_files import sync_directory
 from shoal.common.log import set_up_logging
 from shoal.supervisor.new_build.going_back import go_back
 from shoal.supervisor.new_build.observation import observe, read_pids, supervisor_error
-from shoal.supervisor.new_build.verdict import Judge, Verdict
+from shoal.supervisor.new_build.verdict import BuildVerdict, Judge
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.systemd import Systemd
 
@@ -78,15 +78,18 @@ def _watch(config: HostConfig) -> None:
     while CURRENT_BUILD.resolve() == _BUILD and (_BUILD / PREVIOUS).is_dir():
         seen = observe(config, counts_etcd=not _ETCD_WAS_DOWN.exists())
         verdict = judge.add(seen, monotonic())
-        if verdict is Verdict.SERVES:
+        if verdict is BuildVerdict.SERVES:
             _keep(config)
-        if verdict in (Verdict.SERVES, Verdict.NOT_STARTED):
+        if verdict in (BuildVerdict.SERVES, BuildVerdict.NOT_STARTED):
             break
-        if verdict in (Verdict.CHILD_CRASHES, Verdict.SUPERVISOR_CRASHES) and not is_refused:
+        if (
+            verdict in (BuildVerdict.CHILD_CRASHES, BuildVerdict.SUPERVISOR_CRASHES)
+            and not is_refused
+        ):
             cause = seen.crash or f"Shoal's supervisor keeps crashing: {supervisor_error()}."
             is_refused = not go_back(config, _BUILD, cause)
             judge = Judge()
-        if verdict is not Verdict.UNDECIDED:
+        if verdict is not BuildVerdict.UNDECIDED:
             systemd.notify_ready()
         time.sleep(_POLL_SECONDS)
     systemd.notify_ready()

@@ -37,7 +37,7 @@ class Observation(Struct, frozen=True, kw_only=True):
     crash: str = ""
 
 
-class Verdict(Enum):
+class BuildVerdict(Enum):
     """`DELAYED` is undecided too, but the installation need not wait any longer."""
 
     UNDECIDED = auto()
@@ -56,7 +56,7 @@ class Judge:
         self._since = 0.0
         self._crashes = 0
 
-    def add(self, seen: Observation, now: float) -> Verdict:
+    def add(self, seen: Observation, now: float) -> BuildVerdict:
         last, self._last = self._last, seen
         if last is None or (last.pids, last.service) != (seen.pids, seen.service):
             self._since = now
@@ -67,12 +67,12 @@ class Judge:
         if steady > _IN_A_ROW_SECONDS:
             self._crashes = 0
         if self._crashes >= _SUPERVISOR_CRASHES:
-            return Verdict.SUPERVISOR_CRASHES
+            return BuildVerdict.SUPERVISOR_CRASHES
         if not seen.is_started:
-            return Verdict.NOT_STARTED
+            return BuildVerdict.NOT_STARTED
         if seen.crash:
-            return Verdict.CHILD_CRASHES
+            return BuildVerdict.CHILD_CRASHES
         patience = {Service.NONE: _AGENT_SECONDS, Service.AGENT: _MANAGER_SECONDS}
         if steady < patience.get(seen.service, _STEADY_SECONDS):
-            return Verdict.UNDECIDED
-        return Verdict.SERVES if seen.service is Service.ALL else Verdict.DELAYED
+            return BuildVerdict.UNDECIDED
+        return BuildVerdict.SERVES if seen.service is Service.ALL else BuildVerdict.DELAYED

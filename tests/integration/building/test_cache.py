@@ -13,8 +13,8 @@ from agent.build.builder.cache.remote_cache import CachedImage, RemoteCache
 from agent.build.builder.cache.step_keys import OwnSteps, cache_key
 from agent.build.builder.cache.steps import BuildCache
 from agent.images.image import Image
+from agent.images.image_maker import Draft, ImageMaker, image_config
 from agent.images.manifest import parse_config
-from agent.images.new_image import Draft, ImageMaker, image_config
 from agent.images.on_disk.settings import ImageSettings
 from agent.images.platforms import Platform
 from agent.images.store import ImageStore

@@ -22,9 +22,9 @@ from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.mounted_image import mount_layers
 from agent.build.builder.sources import files as sources
 from agent.images.image import Image
+from agent.images.image_maker import ImageMaker
 from agent.images.layer_archives import read_chunks
 from agent.images.manifest import parse_config
-from agent.images.new_image import ImageMaker
 from agent.images.on_disk.from_records import is_next_step
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock

@@ -11,7 +11,7 @@ from agent.build.builder.cache.manager_caches import ManagerCaches
 from agent.build.builder.cache.step_keys import OwnSteps
 from agent.build.builder.cache.steps import BuildCache
 from agent.images.image import Image
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.other_hosts import OtherHosts
 from agent.images.registry.endpoints import Endpoint
 from agent.images.store import ImageStore

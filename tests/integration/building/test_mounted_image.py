@@ -17,7 +17,7 @@ from agent.build.builder.sources import files as sources
 from agent.build.builder.sources.files import Source
 from agent.disk import overlay_attributes
 from agent.engine.files import copy_program
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import Internal, InvalidArgument, NotFound

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from agent.build.builder.config_limit import ConfigLimit
 from agent.images import manifest as documents
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import InvalidArgument

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from agent.api.images import sharing
 from agent.disk.layer_writer import GZIP_HEADER, deflate_block
 from agent.images.image import Image
+from agent.images.image_maker import ImageMaker
 from agent.images.manifest_formats import ManifestFormat
-from agent.images.new_image import ImageMaker
 from agent.images.on_disk.settings import ImageSettings
 from agent.images.registry import content_encoding
 from agent.images.registry.content_encoding import encoded

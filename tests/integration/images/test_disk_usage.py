@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.images.image import Image
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from tests.integration.building.test_cache import step

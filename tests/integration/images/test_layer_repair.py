@@ -10,7 +10,7 @@ import pytest
 
 from agent.disk.overlay_attributes import OPAQUE
 from agent.images import repair, store
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.on_disk import layers
 from agent.images.on_disk.blobs import BlobStore, LostBlob
 from agent.images.on_disk.suspects import FAILURES, Suspect

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.on_disk import layers
 from agent.images.on_disk.settings import ImageSettings
 from agent.images.project_files import holds_project_files, store_files, unpacked_files

@@ -7,7 +7,7 @@ import pytest
 
 from agent.images import manifest
 from agent.images.image import Image, ImageConfig
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.on_disk.catalog import ImageRecord
 from agent.images.on_disk.catalog_file import CatalogFile
 from agent.images.on_disk.content import ImageContent

@@ -8,7 +8,7 @@ import pytest
 from typing_extensions import override
 
 from agent.image_cleanup.unused_project_files import DEPLOY_TIME, UnusedProjectFiles
-from agent.images.new_image import ImageMaker
+from agent.images.image_maker import ImageMaker
 from agent.images.project_files import store_files
 from shoal.model.errors import Unavailable
 from tests.integration.images.test_image_garbage_collection import Host

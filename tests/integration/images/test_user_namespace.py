@@ -10,7 +10,7 @@ pytestmark = pytest.mark.root
 _PROGRAM = """
 import asyncio, io, os, shutil, sys, tarfile
 from pathlib import Path
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.runtime.oci import rootfs
 from shoal.common.clock import SystemClock

@@ -11,8 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from agent.disk.tree_removal import remove_tree
-from agent.engine.mounts.changed_volumes import mount_for_task
 from agent.engine.mounts.images_and_subpaths import PreparedMounts
+from agent.engine.mounts.task_volume_options import mount_for_task
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.records import MountPoint, Record
 from agent.volumes.local_driver import Volumes

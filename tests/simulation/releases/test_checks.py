@@ -32,7 +32,7 @@ def test_candidate_that_is_left_behind_is_detected():
 
 
 def test_update_before_the_canary_has_passed_is_detected(monkeypatch):
-    monkeypatch.setattr(standing, "_standing", lambda *_: standing.Standing())
+    monkeypatch.setattr(standing, "_standing", lambda *_: standing.CanaryStanding())
     with pytest.raises(AssertionError, match="whose canary has not passed"):
         play(supersede_a_hold)
 

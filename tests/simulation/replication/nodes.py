@@ -16,7 +16,7 @@ from agent.cluster.running_node import RunningNode
 from agent.replication import decider
 from agent.replication.copy import Environment
 from agent.replication.data_path import CHUNK
-from agent.replication.decider import Facts, Plan
+from agent.replication.decider import CopyPlan, Facts
 from agent.replication.node_copies import NodeCopies
 from agent.replication.peers import PeerRequest
 from agent.replication.saved_state import SavedState
@@ -204,7 +204,7 @@ class ReplicatingHost(Host):
             decide=self._decide,
         )
 
-    def _decide(self, facts: Facts) -> Plan:
+    def _decide(self, facts: Facts) -> CopyPlan:
         """Decide, and add each new plan to the trace."""
         made, record = decider.decide(facts), facts.record
         said = ", ".join(step for step in (made.step, *made.jobs) if step is not None)

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.replication import decider
-from agent.replication.decider import Facts, Plan, Step
+from agent.replication.decider import CopyPlan, CopyStep, Facts
 from manager.orchestration.replication import nodes, older_copies, restored, roles, rules
 from tests.doubles.simulated_data_path import SimulatedCopy
 
@@ -19,7 +19,7 @@ def _misinform(patch: pytest.MonkeyPatch, change: Callable[[Facts], Facts]) -> N
     patch.setattr(decider, "decide", lambda facts: decide(change(facts)))
 
 
-def _overrule(patch: pytest.MonkeyPatch, plan: Callable[[Facts], Plan | None]) -> None:
+def _overrule(patch: pytest.MonkeyPatch, plan: Callable[[Facts], CopyPlan | None]) -> None:
     """Replace some plans of the nodes' decider."""
     decide = decider.decide
     patch.setattr(decider, "decide", lambda facts: plan(facts) or decide(facts))
@@ -28,9 +28,9 @@ def _overrule(patch: pytest.MonkeyPatch, plan: Callable[[Facts], Plan | None]) -
 def drop_without_asking(patch: pytest.MonkeyPatch) -> None:
     """Rule 1: go on with one copy as soon as the other is silent."""
 
-    def plan(facts: Facts) -> Plan | None:
+    def plan(facts: Facts) -> CopyPlan | None:
         is_stalled = facts.is_primary and facts.is_mirrored and facts.is_silent
-        return Plan(step=Step.USE_SINK) if is_stalled else None
+        return CopyPlan(step=CopyStep.USE_SINK) if is_stalled else None
 
     _overrule(patch, plan)
 
@@ -47,10 +47,10 @@ def serve_after_promotion(patch: pytest.MonkeyPatch) -> None:
 def never_fence(patch: pytest.MonkeyPatch) -> None:
     """Rule 3: a deposed primary takes the new record for a drop."""
 
-    def plan(facts: Facts) -> Plan | None:
+    def plan(facts: Facts) -> CopyPlan | None:
         if facts.is_primary or not facts.observed.engine:
             return None
-        return Plan() if facts.observed.sink else Plan(step=Step.USE_SINK)
+        return CopyPlan() if facts.observed.sink else CopyPlan(step=CopyStep.USE_SINK)
 
     _overrule(patch, plan)
 

@@ -19,7 +19,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.service.package_builds import PREVIOUS
 from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.supervisor.crash_record import CrashRecord
-from shoal.supervisor.new_build.verdict import Judge, Observation, Service, Verdict
+from shoal.supervisor.new_build.verdict import BuildVerdict, Judge, Observation, Service
 from tests.polling import until
 
 pytestmark = pytest.mark.looptime
@@ -143,19 +143,19 @@ async def test_loop_that_fails_while_it_is_cancelled_ends(tmp_path: Path) -> Non
 async def test_new_build_with_a_broken_loop_is_given_up(tmp_path: Path, error) -> None:
     """The loop of a node runs inside a loop of the host, which must not start it again."""
     crashes, judge = CrashRecord("agent", HostProblems(tmp_path)), Judge()
-    verdict = Verdict.UNDECIDED
+    verdict = BuildVerdict.UNDECIDED
     for pid in range(10):
         runner, began = LoopRunner(tmp_path), monotonic()
         crash = crashes.problem.reason if crashes.problem else ""
         seen = Observation(pids=(pid,), service=Service.ALL, crash=crash)
-        if (verdict := judge.add(seen, began)) is not Verdict.UNDECIDED:
+        if (verdict := judge.add(seen, began)) is not BuildVerdict.UNDECIDED:
             break
         inner = Loop("session", Work(error).run)
         with pytest.raises(BrokenBuild, match='"session" fails') as ended:
             await runner.run(Loop("membership", partial(runner.run, inner)))
-        assert judge.add(seen, monotonic()) is Verdict.UNDECIDED
+        assert judge.add(seen, monotonic()) is BuildVerdict.UNDECIDED
         crashes.add("exit code 1", str(ended.value), monotonic() - began)
-    assert verdict is Verdict.CHILD_CRASHES
+    assert verdict is BuildVerdict.CHILD_CRASHES
 
 
 @pytest.mark.usefixtures("on_trial")

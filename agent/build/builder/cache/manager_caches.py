@@ -15,8 +15,8 @@ from agent.build.builder.cache.cached_images import RepositorySource, read_image
 from agent.build.builder.cache.remote_cache import RemoteCache, read_stored
 from agent.build.builder.cache.step_keys import keys_of_draft
 from agent.images.image import Image
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.manifest import Descriptor
-from agent.images.new_image import Draft, ImageMaker
 from agent.images.registry.connection import Connection, Request, open_session
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository

@@ -18,9 +18,9 @@ import msgspec
 import structlog
 
 from agent.images.image import HistoryEntry, Image, ImageDocument, next_step
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.layer_archives import read_chunks
 from agent.images.manifest import Descriptor
-from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from shoal.model.errors import ClusterError
 

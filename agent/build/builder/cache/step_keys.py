@@ -12,7 +12,7 @@ from collections.abc import Iterable
 import msgspec
 
 from agent.images.image import Image
-from agent.images.new_image import Draft
+from agent.images.image_maker import Draft
 from agent.images.store import ImageStore
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
 from shoal.model.built_steps import MAX_STEPS, BuiltStep

@@ -20,7 +20,7 @@ from agent.build.builder.cache.remote_cache import (
 )
 from agent.build.builder.cache.step_keys import key_of_image, keys_of_draft
 from agent.images.image import Image
-from agent.images.new_image import Draft, ImageMaker
+from agent.images.image_maker import Draft, ImageMaker
 from agent.images.on_disk.blobs import LostBlob
 from agent.images.store import ImageStore
 from shoal.model.errors import NotFound

@@ -16,8 +16,8 @@ from manager.apps.volumes.bind_mounts import with_mounts
 from manager.state.data_locks import check_unlocked
 from manager.state.member_groups import group_of
 from manager.state.view import View, adopted_volumes
+from shoal.model.apps.backup_or_restore import rollback_command
 from shoal.model.apps.data_upgrades import UPGRADE_COMMAND, DataSwitch
-from shoal.model.apps.data_work import rollback_command
 from shoal.model.apps.risks import RiskKind, RiskyChange, update_risks
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import most_replicas

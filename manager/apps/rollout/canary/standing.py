@@ -15,7 +15,7 @@ from shoal.model.canary.settings import Judged, canary_settings
 from shoal.model.rollouts import AppRollout, Phase, StepState
 
 
-class Standing(NamedTuple):
+class CanaryStanding(NamedTuple):
     """The service's state during its canary. It is `WAITING` once it may be written."""
 
     state: StepState = StepState()
@@ -31,7 +31,7 @@ def canary_of(view: View, uid: str, step: ServiceStep) -> Canary | None:
 
 def standing_of(
     view: View, rollout: AppRollout, step: ServiceStep, obstacle: str
-) -> Standing | None:
+) -> CanaryStanding | None:
     """Return None if the canary is to begin. `obstacle` is why that has failed."""
     if (canary := canary_of(view, rollout.uid, step)) is not None:
         return _standing(view, step, canary)
@@ -40,10 +40,10 @@ def standing_of(
         return _failed(view, step, "Error", message, FailedTask()) if obstacle else None
     is_off = rollout.canary.skip or canary_settings(step.spec.labels).judge is Judged.OFF
     if rollout.is_rollback or is_off:
-        return Standing()
+        return CanaryStanding()
     if why_not_meant(view, step):
         why = why_canary_is_missing(view, step)
-        return _skipped(step, why) if why else Standing()
+        return _skipped(step, why) if why else CanaryStanding()
     return _skipped(step, obstacle) if obstacle else None
 
 
@@ -51,7 +51,7 @@ def message_of(canary: Canary) -> str:
     return canary.result.message if canary.result is not None else canary.phase.value
 
 
-def _standing(view: View, step: ServiceStep, canary: Canary) -> Standing:
+def _standing(view: View, step: ServiceStep, canary: Canary) -> CanaryStanding:
     if canary.has_failed:
         word, task = canary.phase.value.capitalize(), canary.failed_task or FailedTask()
         # Its task is gone. Output shows that its program has run beside the old version.
@@ -60,10 +60,10 @@ def _standing(view: View, step: ServiceStep, canary: Canary) -> Standing:
     if canary.phase is CanaryPhase.SKIPPED:
         return _skipped(step, message_of(canary))
     if canary.phase in (CanaryPhase.PROMOTING, CanaryPhase.PROMOTED):
-        return Standing()
+        return CanaryStanding()
     phase = Phase.HELD if canary.is_held else Phase.CANARY
     word = "Preview" if canary.mode is CanaryMode.PREVIEW else "Canary"
-    return Standing(StepState(phase=phase, state=word, detail=progress_detail(canary)))
+    return CanaryStanding(StepState(phase=phase, state=word, detail=progress_detail(canary)))
 
 
 def _failed(
@@ -74,7 +74,7 @@ def _failed(
     task: FailedTask,
     *,
     hints: bool = False,
-) -> Standing:
+) -> CanaryStanding:
     name = short_name(step.spec)
     outcome = f"{name} does not exist now"
     if (service := view.service_named(step.spec.name)) is not None:
@@ -94,10 +94,12 @@ def _failed(
         outcome=with_overlap_hint(outcome, step.spec) if hints else outcome,
         log_lines=task.log_lines,
     )
-    return Standing(StepState(phase=Phase.FAILED, state=word, detail=message, failure=failure))
+    return CanaryStanding(
+        StepState(phase=Phase.FAILED, state=word, detail=message, failure=failure)
+    )
 
 
-def _skipped(step: ServiceStep, why: str) -> Standing:
-    return Standing(
+def _skipped(step: ServiceStep, why: str) -> CanaryStanding:
+    return CanaryStanding(
         notice=f"service {short_name(step.spec)} is updated without a canary: {why}"
     )

@@ -11,7 +11,7 @@ from manager.apps.history.version_backups import backups_of
 from manager.state.data_locks import way_out, work_of
 from manager.state.view import View
 from shoal.model.api.apps.deploys import Progress
-from shoal.model.apps.data_work import (
+from shoal.model.apps.backup_or_restore import (
     ROLLBACK_RUN,
     BackupRule,
     DataWork,

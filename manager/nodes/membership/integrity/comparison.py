@@ -33,7 +33,7 @@ AskPeer = Callable[[Member, str], Awaitable[StoreDigest]]
 """Sends a request, given as its target, to a member's host."""
 
 
-class Verdict(Enum):
+class MajorityVote(Enum):
     """Whether a majority is for this copy or against it; else, whether any copy differs."""
 
     SOUND = auto()
@@ -62,15 +62,19 @@ class Comparison(Struct, frozen=True, kw_only=True):
         return {n: a.hostname for n, a in self.others.items() if a.digest != self.own}
 
     @property
-    def verdict(self) -> Verdict:
+    def verdict(self) -> MajorityVote:
         if not self.differing:
-            return Verdict.SOUND if len(self.others) >= self.voters // 2 else Verdict.UNKNOWN
+            return (
+                MajorityVote.SOUND
+                if len(self.others) >= self.voters // 2
+                else MajorityVote.UNKNOWN
+            )
         votes = Counter(other.digest for other in self.others.values() if not other.is_replaced)
         votes[self.own] += not self.is_replaced
         digest, count = votes.most_common(1)[0]
         if count > self.voters // 2:
-            return Verdict.SOUND if digest == self.own else Verdict.OUTVOTED
-        return Verdict.UNDECIDED
+            return MajorityVote.SOUND if digest == self.own else MajorityVote.OUTVOTED
+        return MajorityVote.UNDECIDED
 
 
 class Copies:
@@ -105,7 +109,7 @@ class Copies:
             return Comparison(voters=len(voters), revision=revision)
         collect = partial(self._collect, voters, is_starting=is_starting)
         found = await collect(revision, of_content=False)
-        is_settled = is_starting and found.verdict is Verdict.SOUND
+        is_settled = is_starting and found.verdict is MajorityVote.SOUND
         if found.own and (is_settled or not found.differing):
             return found
         found = await collect(await current_revision(self._kv), of_content=True)
@@ -151,7 +155,7 @@ class Copies:
         async def vote(member: Member) -> None:
             if answer := await self._answer_of(member, target, retry_until, deadline):
                 others[member.name] = answer
-            if is_starting and found.verdict is Verdict.SOUND:
+            if is_starting and found.verdict is MajorityVote.SOUND:
                 for task in tasks:
                     task.cancel()
 

@@ -6,7 +6,7 @@ from typing import NoReturn
 
 from manager.nodes.membership.etcd_member import StoreDamaged
 from manager.nodes.membership.integrity import problems
-from manager.nodes.membership.integrity.comparison import Comparison, Copies, Verdict
+from manager.nodes.membership.integrity.comparison import Comparison, Copies, MajorityVote
 from manager.nodes.membership.integrity.digests import HashedKV
 from manager.store.keys import CLUSTER
 from shoal.common.aio.waiting import wait_for_event
@@ -52,7 +52,7 @@ class CopyChecks:
         if not has_cluster:
             raise StoreDamaged("The store lacks the cluster's own record")
         await asyncio.to_thread(self._reports.end, DAMAGED)
-        if found.verdict is not Verdict.SOUND:
+        if found.verdict is not MajorityVote.SOUND:
             self._pause = AGAIN_SECONDS
 
     async def run(self) -> NoReturn:
@@ -99,13 +99,13 @@ class CopyChecks:
         return await self._kv.acknowledged(member)
 
     async def _judge(self, found: Comparison) -> None:
-        if found.verdict is Verdict.OUTVOTED:
+        if found.verdict is MajorityVote.OUTVOTED:
             others = ", ".join(sorted(found.differing.values()))
             raise StoreDamaged(
                 f"At revision {found.revision}, its content differs from that on {others}"
             )
-        if found.verdict is Verdict.UNDECIDED:
+        if found.verdict is MajorityVote.UNDECIDED:
             problem = problems.copies_differ(self._hostname, found)
             await asyncio.to_thread(self._reports.report, problem)
-        elif found.verdict is Verdict.SOUND:
+        elif found.verdict is MajorityVote.SOUND:
             await asyncio.to_thread(self._reports.end, COPIES_DIFFER)

@@ -6,7 +6,7 @@ from enum import StrEnum
 from shoal.model.formats.json_names import SwarmJSON
 
 
-class Step(StrEnum):
+class PathPart(StrEnum):
     """A part of the path."""
 
     PEER = "peer"
@@ -25,7 +25,7 @@ class FailedCheck(SwarmJSON, frozen=True, kw_only=True):
     """A check that has failed each time for about a minute.
 
     Attributes:
-        step: a `Step`; a later version may send others.
+        step: a `PathPart`; a later version may send others.
         address: the task's IP address, or the other node's ID.
         is_refused: the last connection was reset, rather than left unanswered.
     """

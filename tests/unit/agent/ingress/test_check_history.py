@@ -8,11 +8,11 @@ from agent.ingress.check_history import (
     CheckHistory,
 )
 from agent.network.connections.half_open import Answer
-from shoal.model.api.node_checks.ingress_checks import Step
+from shoal.model.api.node_checks.ingress_checks import PathPart
 from tests.builders import at
 
-TASK, PORT = Check(Step.TASK, "10.0.0.2", 80), Check(Step.PORT, port=443)
-PEER = Check(Step.PEER, "n2", 443)
+TASK, PORT = Check(PathPart.TASK, "10.0.0.2", 80), Check(PathPart.PORT, port=443)
+PEER = Check(PathPart.PEER, "n2", 443)
 MINUTE = range(10, 70, 5)
 
 
@@ -23,7 +23,7 @@ def failed(history: CheckHistory, answers: dict[Check, Answer], times) -> list[C
 
 
 def many_tasks(count: int) -> list[Check]:
-    return [Check(Step.TASK, f"10.0.{n // 256}.{n % 256}", 80) for n in range(count)]
+    return [Check(PathPart.TASK, f"10.0.{n // 256}.{n % 256}", 80) for n in range(count)]
 
 
 def test_failure_is_reported_only_once_it_has_lasted_and_ends_with_one_success() -> None:

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from agent.runtime.task_controller import ContainerState
-from agent.task.state_machine import Outcome, Step, accepted, begin, finish, step
+from agent.task.state_machine import Outcome, TaskStep, accepted, begin, finish, step
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState, is_terminal
@@ -14,30 +14,38 @@ from tests.builders import at
 
 STEPS = {
     S.READY: {
-        S.ACCEPTED: Step.PREPARE,
-        S.PREPARING: Step.PREPARE,
-        S.READY: Step.NOTHING,
-        S.STARTING: Step.START,
-        S.RUNNING: Step.WAIT,
-        S.FAILED: Step.NOTHING,
+        S.ACCEPTED: TaskStep.PREPARE,
+        S.PREPARING: TaskStep.PREPARE,
+        S.READY: TaskStep.NOTHING,
+        S.STARTING: TaskStep.START,
+        S.RUNNING: TaskStep.WAIT,
+        S.FAILED: TaskStep.NOTHING,
     },
     S.RUNNING: {
-        S.ASSIGNED: Step.PREPARE,
-        S.PREPARING: Step.PREPARE,
-        S.READY: Step.START,
-        S.STARTING: Step.START,
-        S.RUNNING: Step.WAIT,
-        S.COMPLETE: Step.NOTHING,
+        S.ASSIGNED: TaskStep.PREPARE,
+        S.PREPARING: TaskStep.PREPARE,
+        S.READY: TaskStep.START,
+        S.STARTING: TaskStep.START,
+        S.RUNNING: TaskStep.WAIT,
+        S.COMPLETE: TaskStep.NOTHING,
     },
-    S.COMPLETE: {S.READY: Step.START, S.RUNNING: Step.WAIT, S.COMPLETE: Step.NOTHING},
+    S.COMPLETE: {
+        S.READY: TaskStep.START,
+        S.RUNNING: TaskStep.WAIT,
+        S.COMPLETE: TaskStep.NOTHING,
+    },
     S.SHUTDOWN: {
-        S.ACCEPTED: Step.STOP,
-        S.RUNNING: Step.STOP,
-        S.COMPLETE: Step.NOTHING,
-        S.SHUTDOWN: Step.NOTHING,
-        S.REJECTED: Step.NOTHING,
+        S.ACCEPTED: TaskStep.STOP,
+        S.RUNNING: TaskStep.STOP,
+        S.COMPLETE: TaskStep.NOTHING,
+        S.SHUTDOWN: TaskStep.NOTHING,
+        S.REJECTED: TaskStep.NOTHING,
     },
-    S.REMOVE: {S.RUNNING: Step.STOP, S.SHUTDOWN: Step.REMOVE, S.FAILED: Step.REMOVE},
+    S.REMOVE: {
+        S.RUNNING: TaskStep.STOP,
+        S.SHUTDOWN: TaskStep.REMOVE,
+        S.FAILED: TaskStep.REMOVE,
+    },
 }
 
 
@@ -46,7 +54,7 @@ STEPS = {
     [(d, s, found) for d, row in STEPS.items() for s, found in row.items()],
 )
 def test_next_step_depends_on_desired_and_current_state(
-    desired: S, state: S, expected: Step
+    desired: S, state: S, expected: TaskStep
 ) -> None:
     assert step(desired, state) is expected
 
@@ -62,16 +70,16 @@ def test_new_task_status_is_accepted() -> None:
 @pytest.mark.parametrize(
     ("before", "step", "during"),
     [
-        (S.ACCEPTED, Step.PREPARE, S.PREPARING),
-        (S.PREPARING, Step.PREPARE, S.PREPARING),
-        (S.READY, Step.START, S.STARTING),
-        (S.RUNNING, Step.WAIT, S.RUNNING),
-        (S.RUNNING, Step.STOP, S.RUNNING),
-        (S.SHUTDOWN, Step.REMOVE, S.SHUTDOWN),
+        (S.ACCEPTED, TaskStep.PREPARE, S.PREPARING),
+        (S.PREPARING, TaskStep.PREPARE, S.PREPARING),
+        (S.READY, TaskStep.START, S.STARTING),
+        (S.RUNNING, TaskStep.WAIT, S.RUNNING),
+        (S.RUNNING, TaskStep.STOP, S.RUNNING),
+        (S.SHUTDOWN, TaskStep.REMOVE, S.SHUTDOWN),
     ],
 )
 def test_only_prepare_and_start_set_an_in_progress_state(
-    before: S, step: Step, during: S
+    before: S, step: TaskStep, during: S
 ) -> None:
     after = begin(status(before, err="old"), step, at(5))
     assert after.state is during
@@ -84,15 +92,15 @@ def test_only_prepare_and_start_set_an_in_progress_state(
 @pytest.mark.parametrize(
     ("before", "step", "after", "message"),
     [
-        (S.PREPARING, Step.PREPARE, S.READY, "prepared"),
-        (S.STARTING, Step.START, S.RUNNING, "started"),
-        (S.RUNNING, Step.WAIT, S.COMPLETE, "finished"),
-        (S.RUNNING, Step.STOP, S.SHUTDOWN, "shutdown"),
-        (S.SHUTDOWN, Step.REMOVE, S.SHUTDOWN, "before"),
+        (S.PREPARING, TaskStep.PREPARE, S.READY, "prepared"),
+        (S.STARTING, TaskStep.START, S.RUNNING, "started"),
+        (S.RUNNING, TaskStep.WAIT, S.COMPLETE, "finished"),
+        (S.RUNNING, TaskStep.STOP, S.SHUTDOWN, "shutdown"),
+        (S.SHUTDOWN, TaskStep.REMOVE, S.SHUTDOWN, "before"),
     ],
 )
 def test_successful_step_sets_state_and_message(
-    before: S, step: Step, after: S, message: str
+    before: S, step: TaskStep, after: S, message: str
 ) -> None:
     found = finish(status(before), step, Outcome(), at(5))
     assert (found.state, found.message) == (after, message)
@@ -101,26 +109,26 @@ def test_successful_step_sets_state_and_message(
 @pytest.mark.parametrize(
     ("before", "step", "after"),
     [
-        (S.PREPARING, Step.PREPARE, S.REJECTED),
-        (S.STARTING, Step.START, S.FAILED),
-        (S.RUNNING, Step.WAIT, S.FAILED),
+        (S.PREPARING, TaskStep.PREPARE, S.REJECTED),
+        (S.STARTING, TaskStep.START, S.FAILED),
+        (S.RUNNING, TaskStep.WAIT, S.FAILED),
     ],
 )
-def test_permanent_error_rejects_or_fails_task(before: S, step: Step, after: S) -> None:
+def test_permanent_error_rejects_or_fails_task(before: S, step: TaskStep, after: S) -> None:
     found = finish(status(before), step, Outcome(error="no such image"), at(5))
     assert (found.state, found.err, found.timestamp) == (after, "no such image", at(5))
 
 
 def test_retryable_error_keeps_state_and_is_reported_once() -> None:
     outcome = Outcome(error="registry is away", retryable=True)
-    first = finish(status(S.PREPARING), Step.PREPARE, outcome, at(5))
+    first = finish(status(S.PREPARING), TaskStep.PREPARE, outcome, at(5))
     assert first.state is S.PREPARING
     assert first.message == "will be tried again: registry is away"
     assert first.err == "registry is away"
-    assert finish(first, Step.PREPARE, outcome, at(9)) == first
-    stop = finish(status(S.RUNNING), Step.STOP, Outcome(error="stuck"), at(5))
+    assert finish(first, TaskStep.PREPARE, outcome, at(9)) == first
+    stop = finish(status(S.RUNNING), TaskStep.STOP, Outcome(error="stuck"), at(5))
     assert (stop.state, stop.message) == (S.RUNNING, "will be tried again: stuck")
-    over = finish(status(S.SHUTDOWN), Step.REMOVE, Outcome(error="stuck"), at(5))
+    over = finish(status(S.SHUTDOWN), TaskStep.REMOVE, Outcome(error="stuck"), at(5))
     assert over == status(S.SHUTDOWN)
 
 
@@ -128,29 +136,32 @@ def test_status_records_container_and_keeps_addresses_and_ports_on_exit() -> Non
     container = ContainerState(
         container_id="c1", pid=7, addresses=("10.1.0.2",), ports=(("tcp", 80, 8080),)
     )
-    running = finish(status(S.STARTING), Step.START, Outcome(container=container), at(5))
+    running = finish(status(S.STARTING), TaskStep.START, Outcome(container=container), at(5))
     assert running.container == ContainerStatus(container_id="c1", pid=7)
     assert running.addresses == ("10.1.0.2",)
     assert running.ports == (
         PortConfig(protocol="tcp", target_port=80, published_port=8080, publish_mode="host"),
     )
     ended = ContainerState(container_id="c1", exit_code=3)
-    failed = finish(running, Step.WAIT, Outcome(error="exit 3", container=ended), at(9))
+    failed = finish(running, TaskStep.WAIT, Outcome(error="exit 3", container=ended), at(9))
     assert failed.container == ContainerStatus(container_id="c1", exit_code=3)
     assert (failed.addresses, failed.ports) == (running.addresses, running.ports)
 
 
 @given(
-    st.sampled_from(S), st.sampled_from(Step), st.booleans(), st.sampled_from(["", "broken"])
+    st.sampled_from(S),
+    st.sampled_from(TaskStep),
+    st.booleans(),
+    st.sampled_from(["", "broken"]),
 )
 def test_task_state_never_moves_backwards(
-    state: S, done: Step, retryable: bool, error: str
+    state: S, done: TaskStep, retryable: bool, error: str
 ) -> None:
     before = status(state)
     during = begin(before, done, at(1))
     after = finish(during, done, Outcome(error=error, retryable=retryable), at(2))
     assert before.state <= during.state <= after.state
-    if is_terminal(state) and done in (Step.NOTHING, Step.REMOVE):
+    if is_terminal(state) and done in (TaskStep.NOTHING, TaskStep.REMOVE):
         assert after.state is state
 
 
@@ -163,9 +174,9 @@ def test_successful_steps_reach_desired_state(desired: S) -> None:
     found = accepted(at(0))
     for _ in range(6):
         following = step(desired, found.state)
-        if following in (Step.NOTHING, Step.REMOVE):
+        if following in (TaskStep.NOTHING, TaskStep.REMOVE):
             break
-        if following is Step.WAIT and desired is not S.COMPLETE:
+        if following is TaskStep.WAIT and desired is not S.COMPLETE:
             break
         found = finish(begin(found, following, at(1)), following, Outcome(), at(2))
     else:

@@ -9,7 +9,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.history.version_backups import kept_backups
 from manager.state.view import is_stopped
 from shoal.model.api.apps.deploys import DataRollbackRequest, DeployRequest
-from shoal.model.apps.data_work import BackupRule, DataWork
+from shoal.model.apps.backup_or_restore import BackupRule, DataWork
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.objects import TaskStatus

@@ -13,7 +13,7 @@ from manager.apps.rollout.service_stops import stopping
 from manager.backup.storage.repository_retention import expired
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.repositories import Retention
-from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from tests.polling import until

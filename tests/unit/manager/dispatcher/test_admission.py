@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.node_holders import Verdict, judge, with_holder_heard
+from manager.dispatcher.node_holders import SessionAnswer, judge, with_holder_heard
 from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.nodes.membership.manager_addresses import unless_elsewhere, update_own_records
 from manager.nodes.membership.node_copies import NodeCopies
@@ -41,13 +41,13 @@ class Contest:
         self.view, self.now = Tables(), START
         self.view.put(make_cluster())
         self.view.put(make_node(addr="192.0.2.1"))
-        assert self.ask(ORIGINAL) is Verdict.ADMIT
+        assert self.ask(ORIGINAL) is SessionAnswer.ADMIT
 
-    def ask(self, machine: Machine, after: float = 0) -> Verdict:
+    def ask(self, machine: Machine, after: float = 0) -> SessionAnswer:
         self.now += timedelta(seconds=after)
         verdict, record = judge(self.view, self.view.node("n1"), machine, self.now)
         self.view.put(record)
-        if verdict is Verdict.ADMIT:
+        if verdict is SessionAnswer.ADMIT:
             self.view.put(make_node(addr=machine.addresses[0]))
         return verdict
 
@@ -59,9 +59,9 @@ class Contest:
         self.view.put(make_node(session=False, lost_since=self.now, addr="192.0.2.1", **more))
 
     def with_known_copy(self) -> "Contest":
-        assert self.ask(CLONE) is Verdict.WAIT
+        assert self.ask(CLONE) is SessionAnswer.WAIT
         self.heartbeat()
-        assert self.ask(CLONE) is Verdict.REFUSE
+        assert self.ask(CLONE) is SessionAnswer.REFUSE
         return self
 
     @property
@@ -72,24 +72,24 @@ class Contest:
 def test_quick_power_cycle_is_admitted_while_the_old_session_lingers() -> None:
     contest = Contest()
     for machine in (rebooted(ORIGINAL), rebooted(rebooted(ORIGINAL))):
-        assert contest.ask(machine, after=1) is Verdict.ADMIT
+        assert contest.ask(machine, after=1) is SessionAnswer.ADMIT
     assert not contest.reasons
 
 
 def test_moved_disk_is_admitted_at_once_if_the_node_is_down() -> None:
     contest = Contest()
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.ADMIT
     assert not contest.reasons
 
 
 def test_new_address_waits_seconds_for_a_node_that_is_not_marked_down() -> None:
     contest, moved = Contest(), replace(rebooted(ORIGINAL), addresses=("192.0.2.9",))
-    assert contest.ask(moved) is Verdict.WAIT
+    assert contest.ask(moved) is SessionAnswer.WAIT
     contest.heartbeat(after=0.1)  # sent before the power cut
     contest.lose_session()
-    assert contest.ask(moved, after=4) is Verdict.WAIT
-    assert contest.ask(moved, after=1) is Verdict.ADMIT
+    assert contest.ask(moved, after=4) is SessionAnswer.WAIT
+    assert contest.ask(moved, after=1) is SessionAnswer.ADMIT
     assert not contest.reasons
 
 
@@ -102,83 +102,88 @@ def test_copy_is_refused_and_the_problem_names_both_addresses() -> None:
 def test_copy_waits_while_the_daemons_of_the_original_restart() -> None:
     contest = Contest()
     contest.lose_session(answered_at=contest.now)
-    assert contest.ask(CLONE) is contest.ask(CLONE, after=12) is Verdict.WAIT
-    assert contest.ask(ORIGINAL) is Verdict.ADMIT
-    assert contest.ask(CLONE) is Verdict.REFUSE
+    assert contest.ask(CLONE) is contest.ask(CLONE, after=12) is SessionAnswer.WAIT
+    assert contest.ask(ORIGINAL) is SessionAnswer.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.REFUSE
 
 
 def test_known_copy_does_not_use_a_gap_or_a_reboot_of_the_original() -> None:
     contest = Contest().with_known_copy()
     contest.lose_session()
-    assert contest.ask(CLONE, after=50) is Verdict.REFUSE
+    assert contest.ask(CLONE, after=50) is SessionAnswer.REFUSE
     contest.view.put(NodeShutdown(id=NodeShutdown.id_for("n1"), created_at=START, boot_id="a"))
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(CLONE) is contest.ask(rebooted(CLONE)) is Verdict.WAIT
-    assert contest.ask(rebooted(ORIGINAL), after=60) is Verdict.ADMIT
-    assert contest.ask(CLONE) is Verdict.REFUSE
+    assert contest.ask(CLONE) is contest.ask(rebooted(CLONE)) is SessionAnswer.WAIT
+    assert contest.ask(rebooted(ORIGINAL), after=60) is SessionAnswer.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.REFUSE
     assert len(contest.reasons) == 1
 
 
 def test_known_copy_replaces_an_original_that_is_off() -> None:
     contest = Contest().with_known_copy()
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.ADMIT
     assert not contest.reasons
 
 
 @pytest.mark.parametrize(
     ("returning", "after", "is_known", "verdict"),
     [
-        (ORIGINAL, 500, False, Verdict.ADMIT),
-        (ORIGINAL, 700, False, Verdict.WAIT),
-        (rebooted(ORIGINAL), 5, False, Verdict.ADMIT),
-        (rebooted(ORIGINAL), 60, False, Verdict.WAIT),
-        (rebooted(ORIGINAL), 60, True, Verdict.ADMIT),
+        (ORIGINAL, 500, False, SessionAnswer.ADMIT),
+        (ORIGINAL, 700, False, SessionAnswer.WAIT),
+        (rebooted(ORIGINAL), 5, False, SessionAnswer.ADMIT),
+        (rebooted(ORIGINAL), 60, False, SessionAnswer.WAIT),
+        (rebooted(ORIGINAL), 60, True, SessionAnswer.ADMIT),
     ],
 )
 def test_original_takes_its_node_back_only_for_a_while(returning, after, is_known, verdict):
     contest = Contest().with_known_copy() if is_known else Contest()
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.ADMIT
     assert contest.ask(returning, after) is verdict
     contest.heartbeat()
-    assert contest.ask(CLONE if verdict is Verdict.ADMIT else returning) is Verdict.REFUSE
+    assert (
+        contest.ask(CLONE if verdict is SessionAnswer.ADMIT else returning)
+        is SessionAnswer.REFUSE
+    )
 
 
 def test_twin_with_the_same_name_and_address_is_found_when_the_original_returns() -> None:
     contest, twin = Contest(), replace(ORIGINAL, boot_id="twin")
-    assert contest.ask(twin) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
-    assert contest.ask(twin) is Verdict.WAIT
+    assert contest.ask(twin) is contest.ask(ORIGINAL, after=1) is SessionAnswer.ADMIT
+    assert contest.ask(twin) is SessionAnswer.WAIT
     contest.heartbeat()
-    assert contest.ask(twin) is Verdict.REFUSE
-    assert contest.ask(rebooted(ORIGINAL), after=60) is Verdict.ADMIT
-    assert contest.ask(twin) is Verdict.REFUSE
+    assert contest.ask(twin) is SessionAnswer.REFUSE
+    assert contest.ask(rebooted(ORIGINAL), after=60) is SessionAnswer.ADMIT
+    assert contest.ask(twin) is SessionAnswer.REFUSE
 
 
 @pytest.mark.parametrize("address", ["192.0.2.1", "192.0.2.9"])
 def test_late_request_of_a_dead_boot_does_not_make_its_successor_a_copy(address) -> None:
     contest, successor = Contest(), replace(rebooted(ORIGINAL), addresses=(address,))
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(successor) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
-    assert contest.ask(ORIGINAL, after=2) is Verdict.ADMIT  # read by another stalled manager
-    assert contest.ask(successor) is Verdict.WAIT
+    assert contest.ask(successor) is contest.ask(ORIGINAL, after=1) is SessionAnswer.ADMIT
+    assert (
+        contest.ask(ORIGINAL, after=2) is SessionAnswer.ADMIT
+    )  # read by another stalled manager
+    assert contest.ask(successor) is SessionAnswer.WAIT
     contest.lose_session()
-    assert contest.ask(successor, after=5) is Verdict.ADMIT
+    assert contest.ask(successor, after=5) is SessionAnswer.ADMIT
     assert not contest.reasons
 
 
 def test_known_copy_is_refused_as_soon_as_the_original_returns() -> None:
     contest = Contest().with_known_copy()
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
-    assert contest.ask(CLONE) is Verdict.REFUSE
+    assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=1) is SessionAnswer.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.REFUSE
 
 
 def test_machines_that_cut_off_each_others_heartbeats_do_not_alternate_forever() -> None:
     contest = Contest()
-    for verdict in (Verdict.WAIT, Verdict.REFUSE):
+    for verdict in (SessionAnswer.WAIT, SessionAnswer.REFUSE):
         contest.lose_session(state=NodeState.DOWN)
-        assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+        assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=1) is SessionAnswer.ADMIT
         assert contest.ask(CLONE) is verdict
 
 
@@ -186,19 +191,19 @@ def test_copy_that_gave_way_gains_nothing_by_a_reboot() -> None:
     contest = Contest()
     for copy, original in ((CLONE, ORIGINAL), (rebooted(CLONE), rebooted(ORIGINAL))):
         contest.lose_session(state=NodeState.DOWN)
-        assert contest.ask(copy) is contest.ask(original, after=60) is Verdict.ADMIT
-    assert contest.ask(rebooted(CLONE)) is Verdict.REFUSE
+        assert contest.ask(copy) is contest.ask(original, after=60) is SessionAnswer.ADMIT
+    assert contest.ask(rebooted(CLONE)) is SessionAnswer.REFUSE
 
 
 def test_holders_request_proves_a_later_boot_of_the_copy_that_gave_way() -> None:
     contest = Contest()
     contest.lose_session(state=NodeState.DOWN)
-    assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=60) is Verdict.ADMIT
+    assert contest.ask(CLONE) is contest.ask(ORIGINAL, after=60) is SessionAnswer.ADMIT
     contest.heartbeat()
-    assert contest.ask(rebooted(CLONE), after=3600) is Verdict.WAIT
-    assert contest.ask(ORIGINAL, after=2) is Verdict.ADMIT
+    assert contest.ask(rebooted(CLONE), after=3600) is SessionAnswer.WAIT
+    assert contest.ask(ORIGINAL, after=2) is SessionAnswer.ADMIT
     contest.lose_session()
-    assert contest.ask(rebooted(CLONE), after=6) is Verdict.REFUSE
+    assert contest.ask(rebooted(CLONE), after=6) is SessionAnswer.REFUSE
 
 
 def test_record_from_before_a_restore_holds_nobody_back() -> None:
@@ -206,7 +211,7 @@ def test_record_from_before_a_restore_holds_nobody_back() -> None:
     cluster = contest.view.cluster()
     contest.view.put(replace(cluster, incarnation=cluster.incarnation + 1))
     assert not contest.reasons
-    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert contest.ask(CLONE) is SessionAnswer.ADMIT
 
 
 async def test_copied_manager_leaves_the_stored_addresses_alone() -> None:

@@ -7,8 +7,8 @@ import pytest
 from manager.api.apps.data_rollback import DataRollbackHandlers
 from manager.backup.volumes.catalog import app_backups, saved_of_app
 from shoal.model.api.apps.deploys import DataRollbackRequest
+from shoal.model.apps.backup_or_restore import DataWork, Stage
 from shoal.model.apps.data_upgrades import StopSnapshots
-from shoal.model.apps.data_work import DataWork, Stage
 from shoal.model.changes import Delete
 from shoal.model.requested_backups import KEPT_FOR
 from tests.polling import until

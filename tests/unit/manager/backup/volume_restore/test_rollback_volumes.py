@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from shoal.model.apps.data_work import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.errors import FailedPrecondition
 from tests.unit.manager.backup.backed_up_apps import app_with
 from tests.unit.manager.backup.migrating_app import release, with_shop

@@ -13,7 +13,7 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.deploys import DataRollbackRequest
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.apps.data_work import BackupRule, DataWork, Stage
+from shoal.model.apps.backup_or_restore import BackupRule, DataWork, Stage
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.defaults import image_of

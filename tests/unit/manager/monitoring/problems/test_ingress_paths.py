@@ -12,7 +12,7 @@ from shoal.model.api.node_checks.ingress_checks import (
     FailedCheck,
     FirewallFinding,
     IngressReport,
-    Step,
+    PathPart,
 )
 from shoal.model.api.problems import Problem, is_alerted
 from shoal.model.ingress.front_proxies import FrontProxies
@@ -34,11 +34,11 @@ CLUSTER = (
     *(PROXY, WEB, SHOP, TASK),
     make_task("t2", SHOP, node="n2", addresses=("10.0.2.2",)),
 )
-TO_WEB = FailedCheck(step=Step.TASK, address="10.0.2.1", port=80, since=at(30))
+TO_WEB = FailedCheck(step=PathPart.TASK, address="10.0.2.1", port=80, since=at(30))
 TO_SHOP = replace(TO_WEB, address="10.0.2.2")
 REFUSED = replace(TO_WEB, is_refused=True)
-OWN_PORT = FailedCheck(step=Step.PORT, port=443, since=at(30))
-TO_N2 = FailedCheck(step=Step.PEER, address="n2", port=443, since=at(30))
+OWN_PORT = FailedCheck(step=PathPart.PORT, port=443, since=at(30))
+TO_N2 = FailedCheck(step=PathPart.PEER, address="n2", port=443, since=at(30))
 FINDING = FirewallFinding("a chain drops packets", "accept them")
 
 
@@ -79,9 +79,10 @@ def test_node_with_a_finding_is_blamed_first() -> None:
 
 
 @pytest.mark.parametrize(
-    ("step", "words"), [(Step.TRAEFIK, "does not answer"), (Step.ROUTES, "outdated routes")]
+    ("step", "words"),
+    [(PathPart.TRAEFIK, "does not answer"), (PathPart.ROUTES, "outdated routes")],
 )
-def test_fault_of_traefik_itself_offers_its_logs(step: Step, words: str) -> None:
+def test_fault_of_traefik_itself_offers_its_logs(step: PathPart, words: str) -> None:
     (problem,) = found({"n1": usage(FailedCheck(step=step, since=at(30)))})
     assert words in problem.title
     assert "shoal-ingress" in problem.actions[-1].command

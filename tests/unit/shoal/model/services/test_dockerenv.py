@@ -3,7 +3,7 @@
 import pytest
 
 from shoal.model.services import dockerenv
-from shoal.model.services.dockerenv import ANYONE, Default, Verdict
+from shoal.model.services.dockerenv import ANYONE, Default, DockerenvDecision
 
 NEW, WITH, WITHOUT = Default.UNLESS_OLD_VOLUME, Default.WITH, Default.WITHOUT
 
@@ -11,17 +11,17 @@ NEW, WITH, WITHOUT = Default.UNLESS_OLD_VOLUME, Default.WITH, Default.WITHOUT
 @pytest.mark.parametrize(
     ("default", "volumes", "expected"),
     [
-        (NEW, {}, Verdict(True)),
-        (NEW, {"a": {}, "b": {"other": True}}, Verdict(True)),
-        (NEW, {"a": {}, "b": None}, Verdict(False, "b")),
-        (NEW, {"a": {"other": False}}, Verdict(False, "a")),
-        (NEW, {"a": {"other": True}, "b": None}, Verdict(False, "b")),
-        (NEW, {"a": {"web": True}, "b": None}, Verdict(True)),
-        (NEW, {"a": {"web": True}, "b": {"web": False}}, Verdict(False, "b")),
-        (WITH, {"a": None}, Verdict(True)),
-        (WITH, {"a": {"web": False}}, Verdict(False, "a")),
-        (WITHOUT, {"a": {}, "b": {"other": True}}, Verdict(False)),
-        (WITHOUT, {"a": {"web": True}}, Verdict(True)),
+        (NEW, {}, DockerenvDecision(True)),
+        (NEW, {"a": {}, "b": {"other": True}}, DockerenvDecision(True)),
+        (NEW, {"a": {}, "b": None}, DockerenvDecision(False, "b")),
+        (NEW, {"a": {"other": False}}, DockerenvDecision(False, "a")),
+        (NEW, {"a": {"other": True}, "b": None}, DockerenvDecision(False, "b")),
+        (NEW, {"a": {"web": True}, "b": None}, DockerenvDecision(True)),
+        (NEW, {"a": {"web": True}, "b": {"web": False}}, DockerenvDecision(False, "b")),
+        (WITH, {"a": None}, DockerenvDecision(True)),
+        (WITH, {"a": {"web": False}}, DockerenvDecision(False, "a")),
+        (WITHOUT, {"a": {}, "b": {"other": True}}, DockerenvDecision(False)),
+        (WITHOUT, {"a": {"web": True}}, DockerenvDecision(True)),
     ],
 )
 def test_own_data_of_a_service_decides_before_its_default(default, volumes, expected):
@@ -30,7 +30,7 @@ def test_own_data_of_a_service_decides_before_its_default(default, volumes, expe
 
 def test_container_does_not_inherit_from_another_one_beside_an_old_volume():
     volumes = {"a": {ANYONE: True}, "b": None}
-    assert dockerenv.decide(ANYONE, NEW, volumes) == Verdict(False, "b")
+    assert dockerenv.decide(ANYONE, NEW, volumes) == DockerenvDecision(False, "b")
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from manager.nodes.membership.etcd_member import StoreDamaged
-from manager.nodes.membership.integrity.comparison import ANSWER_SECONDS, Copies, Verdict
+from manager.nodes.membership.integrity.comparison import ANSWER_SECONDS, Copies, MajorityVote
 from manager.nodes.membership.integrity.copy_checks import INTERVAL_SECONDS, CopyChecks
 from manager.nodes.membership.integrity.digests import current_revision, digest_at
 from manager.nodes.membership.integrity.origin import Origin
@@ -98,21 +98,21 @@ async def running(checks: CopyChecks) -> AsyncIterator[CopyChecks]:
 @pytest.mark.parametrize(
     ("kinds", "verdict"),
     [
-        ("a", Verdict.SOUND),
-        ("a a b", Verdict.SOUND),
-        ("a a hung", Verdict.SOUND),
-        ("b a a", Verdict.OUTVOTED),
-        ("b b a a a", Verdict.OUTVOTED),
-        ("b a", Verdict.UNDECIDED),
-        ("a b c", Verdict.UNDECIDED),
-        ("b a down", Verdict.UNDECIDED),
-        ("b a a old down", Verdict.UNDECIDED),
-        ("a b b*", Verdict.UNDECIDED),
-        ("b* a a", Verdict.OUTVOTED),
-        ("b b* a a a", Verdict.OUTVOTED),
-        ("a* a* a", Verdict.SOUND),
-        ("a old old", Verdict.UNKNOWN),
-        ("a down hung", Verdict.UNKNOWN),
+        ("a", MajorityVote.SOUND),
+        ("a a b", MajorityVote.SOUND),
+        ("a a hung", MajorityVote.SOUND),
+        ("b a a", MajorityVote.OUTVOTED),
+        ("b b a a a", MajorityVote.OUTVOTED),
+        ("b a", MajorityVote.UNDECIDED),
+        ("a b c", MajorityVote.UNDECIDED),
+        ("b a down", MajorityVote.UNDECIDED),
+        ("b a a old down", MajorityVote.UNDECIDED),
+        ("a b b*", MajorityVote.UNDECIDED),
+        ("b* a a", MajorityVote.OUTVOTED),
+        ("b b* a a a", MajorityVote.OUTVOTED),
+        ("a* a* a", MajorityVote.SOUND),
+        ("a old old", MajorityVote.UNKNOWN),
+        ("a down hung", MajorityVote.UNKNOWN),
     ],
 )
 async def test_only_a_majority_of_all_voters_decides(kinds, verdict, is_starting) -> None:
@@ -122,11 +122,15 @@ async def test_only_a_majority_of_all_voters_decides(kinds, verdict, is_starting
 
 async def test_equal_hashes_need_no_content_and_different_ones_prove_nothing() -> None:
     managers = await Managers("a", "a", "a").filled()
-    assert (await managers.copies.compare()).verdict is Verdict.SOUND
+    assert (await managers.copies.compare()).verdict is MajorityVote.SOUND
     assert managers.contents_asked == 0
     managers.stores[1].hashed += 1  # as after a compaction, or with another version of etcd
     found = await managers.copies.compare()
-    assert (found.verdict, found.differing, managers.contents_asked) == (Verdict.SOUND, {}, 2)
+    assert (found.verdict, found.differing, managers.contents_asked) == (
+        MajorityVote.SOUND,
+        {},
+        2,
+    )
 
 
 async def test_copy_that_stays_behind_a_compaction_is_outvoted() -> None:
@@ -134,7 +138,7 @@ async def test_copy_that_stays_behind_a_compaction_is_outvoted() -> None:
     for store in (managers.stores[2], managers.stores[3]):
         await store.kv.compact((await store.kv.txn((), (Put(b"k", b"lost"),))).revision)
         store.hashed += 1
-    assert (await managers.copies.compare()).verdict is Verdict.OUTVOTED
+    assert (await managers.copies.compare()).verdict is MajorityVote.OUTVOTED
 
 
 @pytest.mark.parametrize("kinds", ["a a hung", "a down a", "a old old"])
@@ -185,16 +189,16 @@ async def test_no_member_is_added_or_removed_while_the_others_differ(tmp_path: P
 async def test_replaced_database_has_no_vote_until_all_copies_are_equal(
     tmp_path: Path, is_record_damaged: bool
 ) -> None:
-    async def verdict(kinds: str) -> Verdict:
+    async def verdict(kinds: str) -> MajorityVote:
         managers = await Managers(*kinds.split(), origin=Origin(tmp_path)).filled()
         return (await managers.copies.compare()).verdict
 
     (snap := tmp_path / "etcd/data/member/snap").mkdir(parents=True)
     (snap / "db").touch()
-    assert await verdict("a a b") is Verdict.SOUND
+    assert await verdict("a a b") is MajorityVote.SOUND
     (snap / "received").touch()
     (snap / "received").replace(snap / ("../../compared.json" if is_record_damaged else "db"))
-    assert await verdict("a a down") is Verdict.SOUND
-    assert await verdict("a a b") is Verdict.UNDECIDED
-    assert await verdict("a a a") is Verdict.SOUND
-    assert await verdict("a a b") is Verdict.SOUND
+    assert await verdict("a a down") is MajorityVote.SOUND
+    assert await verdict("a a b") is MajorityVote.UNDECIDED
+    assert await verdict("a a a") is MajorityVote.SOUND
+    assert await verdict("a a b") is MajorityVote.SOUND

@@ -5,7 +5,7 @@ from functools import partial
 
 import msgspec
 
-from manager.nodes.membership.integrity.comparison import Comparison, Verdict
+from manager.nodes.membership.integrity.comparison import Comparison, MajorityVote
 from manager.nodes.membership.integrity.digests import serving_digests
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
@@ -24,4 +24,4 @@ async def test_two_lagging_copies_do_not_outvote_a_third(tmp_path):
         async with serving_digests(config, Copy(3, 0)):
             answer = await client.fetch_json(request)
         answers[f"m{number}"] = msgspec.convert(answer, StoreDigest)
-    assert Comparison(voters=3, own="intact", others=answers).verdict is Verdict.UNDECIDED
+    assert Comparison(voters=3, own="intact", others=answers).verdict is MajorityVote.UNDECIDED

@@ -1,6 +1,6 @@
 """The configuration of a newly created image."""
 
-from agent.images.new_image import Draft, compose_config
+from agent.images.image_maker import Draft, compose_config
 from shoal.model.container import ContainerConfig
 
 NOW = "2026-01-02T03:04:05Z"

@@ -1,4 +1,4 @@
-"""The work on an app's data that a rollout waits for, and the backups of its versions. Pure."""
+"""The backup or restore that a rollout waits for, and the backups of app versions. Pure."""
 
 from collections.abc import Mapping
 from datetime import datetime, timedelta

@@ -13,7 +13,7 @@ from manager.apps.plan.steps import ServiceStep
 from manager.apps.render.target import Target
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app
-from shoal.model.apps.data_work import (
+from shoal.model.apps.backup_or_restore import (
     BackupRule,
     DataWork,
     Stage,
