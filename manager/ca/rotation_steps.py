@@ -91,6 +91,11 @@ def check_custom_ca(authority: ClusterAuthority, now: datetime) -> None:
         )
 
 
+def root_expiry(cluster: Cluster) -> datetime:
+    """Return when the present root expires, and with it all certificates that it has signed."""
+    return _certificate(cluster.root_ca).not_valid_after_utc
+
+
 def _with_trust(cluster: Cluster) -> Cluster:
     roots = [_certificate(pem) for pem in (cluster.root_ca, cluster.next_root) if pem]
     issuer = roots[-1] if cluster.rotation is RotationStep.SIGN else roots[0]

@@ -49,6 +49,7 @@ from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.reboots import reboot_problems
 from manager.monitoring.problems.replicated_volumes import replication_problems
+from manager.monitoring.problems.root_expiry import expiring_root
 from manager.monitoring.problems.scheduled_updates import with_failed_updates
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
@@ -122,6 +123,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
         *expiring_user_certificates(view, facts.now),
+        *expiring_root(view, facts.now),
         *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]

@@ -5,8 +5,13 @@ from datetime import timedelta
 from functools import partial
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from manager.access.settings import Settings
+from manager.ca import authority
+from manager.ca.authority import ClusterAuthority
 from shoal.model.api.problems import ProblemKind as Kind
+from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
 from tests.advice import Table
 from tests.simulation import virtual_time
@@ -109,3 +114,19 @@ async def expiring_certificate_of_a_user(user: User):
     user.at_end.enter_context(patch.object(Settings, "addresses", lambda *_, **__: ("n1",)))
     await user.type("shoal access add ada --days 8")
     user.at_end.enter_context(patch.object(virtual_time, "BEGIN", BEGIN + timedelta(days=7)))
+
+
+@row(
+    Kind.CERTIFICATE,
+    "root-ca",
+    "docker swarm ca --rotate",
+    person="Simulated agents have no certificates, so they take no part in a rotation.",
+)
+async def expiring_root_ca(user: User):
+    async def use_root(pem: bytes) -> None:
+        cluster = replace(user.world.truth.view.cluster(), root_ca=pem.decode())
+        await user.manager.commit.commit([Group((Update(cluster),), "CA rotated")])
+
+    with patch.multiple(authority, ROOT_LIFETIME=timedelta(days=20), _EARLIEST_ROOT=BEGIN):
+        await use_root(ClusterAuthority.create(BEGIN).roots_pem)
+    return partial(use_root, ClusterAuthority.create(BEGIN).roots_pem)

@@ -135,8 +135,8 @@ class User(Reader):
 
     @override
     def can_run(self, command: str) -> bool:
-        """Simulated hosts have nothing for `shoal doctor` or `shoal logs` to look at."""
-        return "shoal doctor" not in command and "shoal logs" not in command
+        """Simulated hosts have no CA, and nothing for `shoal doctor` or `shoal logs`."""
+        return not any(start in command for start in ("shoal doctor", "shoal logs", "swarm ca"))
 
     def answer(self, node: NodeID, target: str) -> Answer | None:
         """Return an agent's response to what the simulation of releases leaves out."""
