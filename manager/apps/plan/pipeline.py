@@ -1,7 +1,7 @@
-"""The path of every command: state, next state, specs, plan. It writes nothing.
+"""Plans every command that changes an app: its next state, its specs, then the changes.
 
-The work runs in threads, on a copy of the cluster: a large app takes seconds, and a leader that
-is blocked for so long loses its lease.
+Planning writes nothing. It runs in threads, on a copy of the cluster: a large app takes
+seconds, and a leader that is blocked for so long loses its lease.
 """
 
 import asyncio
@@ -135,64 +135,42 @@ class Pipeline:
         """Return the plan, or raise why the cluster or the caller's role refuses it.
 
         A dry run may plan for the cluster as it will be `after` some changes.
+
+        The phases have this order for these reasons:
+
+        1. The draft has the specs and the changes that all later phases read.
+        2. The caller's rights are checked before the nodes are asked about paths or data, and
+           before passwords are compared: a comparison would confirm the guess of a secret.
+        3. Placement decides on which node the next phases look for data and for room.
+        4. A database upgrade replaces data, so it changes how the rollout runs.
+        5. The order rewrites the service steps. Canaries and the backup use the new steps.
+        6. The effects on containers are those of the final steps.
+        7. Risks get their IDs when no phase can add or remove one any more.
         """
-        operations, ask, now = self._operations, self._ask_agent, self._clock.now()
-        before = await asyncio.to_thread(tables_of, self._memory.objects())
-        if after:
-            draft = Draft(before)
-            draft.apply(after)
-            before = draft
-        intent = of_caller(before, intent, current_caller())
-        if caller_is_limited() and isinstance(intent, Deploy | Edit):
-            sources = await sources_of_deployer(before, operations, intent.sources)
-            intent = replace(intent, sources=sources)
-        withheld = await self._withheld(before, intent)
-        rendered = await asyncio.to_thread(self._render, before, intent, withheld, now)
-        revealed = await check_withheld(
-            operations, rendered.view, rendered.state, rendered.target, withheld
-        )
-        await check_external_networks(rendered.view, rendered.target.app, ask)
-        view, target = rendered.view, await self._pinned(rendered.view, rendered.target)
-        plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
-        plan = with_revealed(view, plan, withheld, revealed, now)
-        with planning(context := PlanContext(is_dry_run, intent.credentials)):
-            await operations.checks.admit(plan.all_changes)
-            await check_privileges(before, operations, target, plan)
-            await check_granted(before, operations, rendered.state, target, plan)
-            await check_prepared(operations, target, plan, context)
-        await check_node_versions(self._memory, plan, ask)
-        plan = await self._placed(view, target, plan)
-        found = await survey_databases(view, target, plan, operations, ask)
-        target, plan = with_upgrades(view, target, plan, found, now, operations.ids)
-        plan = await with_upgrade_room(view, target.intent, plan, found, ask)
-        plan = guarded(view, plan, target.intent, found)
-        plan = with_password_risks(view, operations.sealer, target.intent, plan)
-        if not isinstance(intent, Scale):
-            plan = await with_order(view, target, plan, ask, now, operations.ids)
-            plan = await with_canaries(view, target, plan, operations, ask, now)
-        history = rendered.state.history
-        plan = await with_data_work(view, history, target, plan, operations.checks, ask)
-        plan = await with_container_data(view, plan, ask)
-        plan = await with_dockerenv(view, target, plan, ask, now)
-        plan = await asyncio.to_thread(with_first_starts, view, target, plan)
-        risks = identified(operations.sealer, target.app.name, plan.risks)
-        return Planned(before, target, replace(plan, risks=risks))
+        now = self._clock.now()
+        before = await self._copy_of_cluster(after)
+        intent = await self._as_caller(before, intent)
+        rendered, plan = await self._draft(before, intent, now)
+        await self._check_allowed(before, rendered, plan, is_dry_run=is_dry_run)
+        plan = await self._placed(rendered.view, rendered.target, plan)
+        rendered, plan = await self._with_database_checks(rendered, plan, now)
+        plan = await self._with_rollout_stages(rendered, plan, now)
+        plan = await self._with_container_effects(rendered, plan, now)
+        risks = identified(self._operations.sealer, rendered.target.app.name, plan.risks)
+        return Planned(before, rendered.target, replace(plan, risks=risks))
 
     async def password_warnings(self, intent: ChangeValues) -> list[str]:
-        """Return the warnings about passwords that values add to those of pending values.
+        """Return the warnings about database passwords that the new values cause.
 
-        It asks no node. The caller must be refused values that reach a privileged service.
+        Warnings that the pending values cause already are left out. No node is asked. The
+        caller must be refused values that reach a privileged service.
         """
-        services, sealer = (
-            self._memory.services_of_app(intent.app.name),
-            self._operations.sealer,
-        )
-        if not any(any(database_accounts(self._memory, one, one.spec)) for one in services):
+        services = self._memory.services_of_app(intent.app.name)
+        sealer = self._operations.sealer
+        if not any(any(database_accounts(self._memory, s, s.spec)) for s in services):
             return []
-        view, now = (
-            await asyncio.to_thread(tables_of, self._memory.objects()),
-            self._clock.now(),
-        )
+        view = await self._copy_of_cluster()
+        now = self._clock.now()
 
         def warnings(of: ChangeValues) -> list[str]:
             try:
@@ -208,6 +186,86 @@ class Pipeline:
         return [
             text for text in await asyncio.to_thread(warnings, intent) if text not in pending
         ]
+
+    async def _copy_of_cluster(self, after: Sequence[Change] = ()) -> Tables:
+        copy = await asyncio.to_thread(tables_of, self._memory.objects())
+        if not after:
+            return copy
+        draft = Draft(copy)
+        draft.apply(after)
+        return draft
+
+    async def _as_caller(self, before: Tables, intent: Intent) -> Intent:
+        """Return the intent with the limits of the caller's role."""
+        intent = of_caller(before, intent, current_caller())
+        if caller_is_limited() and isinstance(intent, Deploy | Edit):
+            sources = await sources_of_deployer(before, self._operations, intent.sources)
+            return replace(intent, sources=sources)
+        return intent
+
+    async def _draft(
+        self, before: Tables, intent: Intent, now: datetime
+    ) -> tuple[_Rendered, DeployPlan]:
+        """Render the specs, and plan the changes that lead to them."""
+        withheld = await self._withheld(before, intent)
+        rendered = await asyncio.to_thread(self._render, before, intent, withheld, now)
+        view, _, state, target = rendered
+        revealed = await check_withheld(self._operations, view, state, target, withheld)
+        await check_external_networks(view, target.app, self._ask_agent)
+        rendered = rendered._replace(target=await self._pinned(view, target))
+        plan = await asyncio.to_thread(self._plan, rendered, now)
+        return rendered, with_revealed(view, plan, withheld, revealed, now)
+
+    async def _check_allowed(
+        self, before: Tables, rendered: _Rendered, plan: DeployPlan, *, is_dry_run: bool
+    ) -> None:
+        """Raise unless the caller may make the changes, and the nodes are new enough."""
+        operations = self._operations
+        target = rendered.target
+        context = PlanContext(is_dry_run, target.intent.credentials)
+        with planning(context):
+            await operations.checks.admit(plan.all_changes)
+            await check_privileges(before, operations, target, plan)
+            await check_granted(before, operations, rendered.state, target, plan)
+            await check_prepared(operations, target, plan, context)
+        await check_node_versions(self._memory, plan, self._ask_agent)
+
+    async def _with_database_checks(
+        self, rendered: _Rendered, plan: DeployPlan, now: datetime
+    ) -> tuple[_Rendered, DeployPlan]:
+        """Refuse or warn of a database that would not open its files or accept its password.
+
+        Upgrades come first, because the checks accept data that the rollout will replace.
+        """
+        view, _, _, target = rendered
+        operations = self._operations
+        found = await survey_databases(view, target, plan, operations, self._ask_agent)
+        target, plan = with_upgrades(view, target, plan, found, now, operations.ids)
+        plan = await with_upgrade_room(view, target.intent, plan, found, self._ask_agent)
+        plan = guarded(view, plan, target.intent, found)
+        plan = with_password_risks(view, operations.sealer, target.intent, plan)
+        return rendered._replace(target=target), plan
+
+    async def _with_rollout_stages(
+        self, rendered: _Rendered, plan: DeployPlan, now: datetime
+    ) -> DeployPlan:
+        """Add the order of the steps, the canaries, and the backup or restore before them."""
+        view, _, state, target = rendered
+        operations = self._operations
+        ask = self._ask_agent
+        if not isinstance(target.intent, Scale):  # a scale has no rollout
+            plan = await with_order(view, target, plan, ask, now, operations.ids)
+            plan = await with_canaries(view, target, plan, operations, ask, now)
+        return await with_data_work(view, state.history, target, plan, operations.checks, ask)
+
+    async def _with_container_effects(
+        self, rendered: _Rendered, plan: DeployPlan, now: datetime
+    ) -> DeployPlan:
+        """Add the files that old containers would lose, and how new containers start."""
+        view, _, _, target = rendered
+        plan = await with_container_data(view, plan, self._ask_agent)
+        plan = await with_dockerenv(view, target, plan, self._ask_agent, now)
+        return await asyncio.to_thread(with_first_starts, view, target, plan)
 
     async def _withheld(self, view: Tables, intent: Intent) -> Withheld:
         if isinstance(intent, Scale | Restore):  # they give no service another value
@@ -242,7 +300,8 @@ class Pipeline:
         return _Rendered(view, changes, wanted, render(view, state, wanted, intent))
 
     def _plan(self, rendered: _Rendered, now: datetime) -> DeployPlan:
-        (view, changes, state, target), operations = rendered, self._operations
+        view, changes, state, target = rendered
+        operations = self._operations
         notices = check_ingress_ports(view, target, is_admin=not caller_is_limited())
         is_denied = partial(needs_admin, operations.checks, view, untrusted=target.untrusted)
         sealer, ids = operations.sealer, operations.ids
@@ -269,11 +328,13 @@ class Pipeline:
         """Pin the images that variables have changed."""
         if not target.new_images:
             return target
-        app, sealer, given = target.app, self._operations.sealer, target.intent.credentials
+        app = target.app
+        sealer = self._operations.sealer
+        given = target.intent.credentials
         new = {name: app.services[name] for name in target.new_images}
         running = filter(None, map(view.service_named, new))
         headers = [(service.spec, registry_auth_of(sealer, service)) for service in running]
-        headers += [(one.spec, given.get(name, "")) for name, one in new.items()]
+        headers += [(service.spec, given.get(name, "")) for name, service in new.items()]
         logins = {
             image_registry(spec): login
             for spec, text in headers
@@ -302,7 +363,8 @@ class Pipeline:
         survey = await survey_paths(copy, self._ask_agent, paths)
         wanted = addresses_to_survey(copy, target, plan)
         addresses = await survey_addresses(copy, self._ask_agent, wanted)
-        me, now = self._operations.me, self._clock.now()
+        me = self._operations.me
+        now = self._clock.now()
         return await asyncio.to_thread(
             with_placement, copy, target, plan, survey, me, now, addresses=addresses
         )

@@ -10,6 +10,7 @@ import msgspec
 
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.registry_logins import credentials_for, credentials_for_domain
+from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
 from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.client.version_check import has_release, require_release
@@ -17,8 +18,8 @@ from shoal.cli.compose import implied_project
 from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import local_modes
-from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.api.routes.shoal_routes import APP_OTHER_FOLDERS
+from shoal.model.api.apps.deploys import DeployRequest, Plan
+from shoal.model.api.routes.shoal_routes import APP_OTHER_FOLDERS, APP_PLAN
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
@@ -37,6 +38,31 @@ def services_to_deploy(project: Project, options: DeployOptions) -> list[str]:
                 names.append(needed)
                 pending.append(needed)
     return names
+
+
+async def checked_request(
+    client: Client, project: Project, options: DeployOptions, warn: Callable[[str], None]
+) -> DeployRequest:
+    """Return the request for this manager, without built images and bind mounts yet."""
+    request = await deploy_request(project, options, warn)
+    request = await with_missing_folders(client, project, request)
+    await check_file_support(client, request, warn)
+    return request
+
+
+def publishes_exposed_ports(project: Project) -> bool:
+    """Whether the project is only a Dockerfile without a domain, and so publishes EXPOSE."""
+    return (
+        project.is_implied and WIRE_DOMAIN_KEY not in project.services[implied_project.SERVICE]
+    )
+
+
+async def plan_of(client: Client, project: Project, request: DeployRequest) -> Plan:
+    """Ask the manager what the request would change."""
+    builds = plan_builds(project, request.unbuilt)  # rejects an invalid `build`
+    tags = tuple(tag for build in builds.values() for tag in build.tags)
+    request = msgspec.structs.replace(request, build_tags=tags)
+    return await client.call("POST", APP_PLAN.path(app=project.name), Plan, body=request)
 
 
 async def deploy_request(
