@@ -1,8 +1,11 @@
 """Cluster-wide volume routes: locations, archives, holds and copies between nodes."""
 
+from http import HTTPStatus
+
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.agents import agent_http
 from manager.agents.move_passes import copy_archive
 from manager.api.backend import Backend
 from manager.api.engine.containers import ContainerHandlers
@@ -10,12 +13,14 @@ from manager.apps.services.service_risks import migration_risks
 from manager.backup.volume_restore import running_jobs
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.operations.lookup import find_node
+from manager.operations.volume_reports import await_removal_report
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.services.first_start_records import restoring
 from manager.state.keyed_changes import insert
 from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, VolumeHold
@@ -36,13 +41,21 @@ class VolumeTransferHandlers:
         shoal_routes.VOLUME_BACKUP,
         shoal_routes.VOLUME_RESTORE,
         shoal_routes.VOLUME_USE,
-        shoal_routes.VOLUME_REMOVE,
         shoal_routes.SHARE_FORGET,
         stream=True,
     )
     async def forward(self, call: Call) -> web.StreamResponse:
         node = find_node(self._memory, call.text("node"))
         return await ContainerHandlers(self._backend).forward(call, node.id)
+
+    @handles(shoal_routes.VOLUME_REMOVE, stream=True)
+    async def remove(self, call: Call) -> web.StreamResponse:
+        node, agents = find_node(self._memory, call.text("node")), self._backend.agents
+        status, body = await agent_http.ask("DELETE", agents, node.id, request_target(call))
+        if status >= HTTPStatus.BAD_REQUEST:
+            return call.json_bytes(body, status)
+        await await_removal_report(self._memory, node.id, call.text("name"))
+        return call.empty(status)
 
     @handles(shoal_routes.VOLUME_PLACES)
     async def places(self, call: Call) -> web.StreamResponse:

@@ -24,6 +24,7 @@ from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.automation.review_apps.claims import ending
 from manager.images.copies import ImageCopies
 from manager.operations.lookup import find_node
+from manager.operations.volume_reports import await_removal_report
 from manager.operations.wait_until import wait_until
 from manager.state.view import is_lost, is_review_app
 from shoal import __version__
@@ -300,8 +301,10 @@ class AppHandlers:
         if item.replication is not None:
             await remove_replicated(self._backend, item.name)
         else:
-            node = find_node(self._backend.operations.memory, item.nodes[0])
+            memory = self._backend.operations.memory
+            node = find_node(memory, item.nodes[0])
             await remove_volume(self._backend.agents, node, item.name)
+            await await_removal_report(memory, node.id, item.name)
 
 
 def _check_request(request: DeployRequest) -> None:

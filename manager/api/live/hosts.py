@@ -15,6 +15,7 @@ from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, read_containers, read_inventory
 from manager.operations.lookup import find_node
+from manager.operations.volume_reports import await_removal_report
 from manager.store.tables import tables_of
 from manager.volumes.replication.status import without_quorum
 from shoal.common.engine_http.call import Call
@@ -110,6 +111,8 @@ class HostHandlers:
             status, body = await self._ask(node, "DELETE", build_target(f"/{kind}", reference))
             if status >= 400:
                 return call.json_bytes(body, status)
+        if kind == "volumes":
+            await await_removal_report(self._view, node.id, name)
         return call.empty(204)
 
     async def _tags(self, node: Node, image: str) -> list[str]:

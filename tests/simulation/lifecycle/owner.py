@@ -157,7 +157,7 @@ class Owner:
         return terminal.command
 
     async def remove_volumes(self) -> Command:
-        async with self._terminal("volume rm", afterwards=2) as terminal:
+        async with self._terminal("volume rm", afterwards=0) as terminal:
             for volume in [volume for volume in self.story.volumes if volume.removed == inf]:
                 path = f"/shoal/v1/nodes/{volume.node}/volumes/{volume.name}"
                 await terminal.fetch("DELETE", path)
