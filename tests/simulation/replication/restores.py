@@ -5,7 +5,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from manager.backup.cluster.snapshot import Record, write_records
 from manager.backup.cluster_restore import node_records
-from manager.backup.cluster_restore.restorer import Step, steps
+from manager.backup.cluster_restore.restorer import steps
+from manager.backup.cluster_restore.separation import SeparationStep
 from manager.nodes.membership.force_new_cluster import new_incarnation
 from manager.state.view import View
 from manager.store.commit import Commit
@@ -37,7 +38,7 @@ async def take_over(
     info, now = ManagerInfo(addr=me, member=me), VirtualClock().now()
     cluster = view.cluster()
     assert cluster is not None
-    all_steps: Iterable[Step] = (lambda view: new_incarnation(view, me, info, now).changes,)
+    all_steps: Iterable[SeparationStep] = (lambda view: new_incarnation(view, me, info, now).changes,)
     if states is not None:
         incarnation = node_records.next_incarnation(cluster, states, now)
         all_steps = steps(view, states, (), me, info, incarnation, now)
