@@ -38,7 +38,9 @@ async def take_over(
     info, now = ManagerInfo(addr=me, member=me), VirtualClock().now()
     cluster = view.cluster()
     assert cluster is not None
-    all_steps: Iterable[SeparationStep] = (lambda view: new_incarnation(view, me, info, now).changes,)
+    all_steps: Iterable[SeparationStep] = (
+        lambda view: new_incarnation(view, me, info, now).changes,
+    )
     if states is not None:
         incarnation = node_records.next_incarnation(cluster, states, now)
         all_steps = steps(view, states, (), me, info, incarnation, now)
