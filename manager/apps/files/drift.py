@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from manager.apps.files.edits import Converted, as_deployed
+from manager.operations.service_checks.service_networks import without_bridge
 from manager.state.view import View
 from shoal.model.autoscaling.settings import MANUAL_LABEL, SCALE_LABEL
 from shoal.model.compose.compose_text import compose_document
@@ -36,7 +37,7 @@ _OF_AUTOSCALING = (("deploy", "replicas"), ("deploy", "labels", MANUAL_LABEL))
 def drift_of(view: View, files: Converted) -> Drift:
     found: Drift = {}
     for key, stored in files.stored.items():
-        shown = files.app.services[key].spec
+        shown = without_bridge(files.app.services[key].spec)  # no stored spec has it
         written = compose_document([as_deployed(view, stored, shown, shown)])
         running = compose_document([stored])
         (old,), (new,) = written["services"].values(), running["services"].values()

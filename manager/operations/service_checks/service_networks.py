@@ -22,7 +22,7 @@ def resolve_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
     published.
     """
     named = spec
-    spec = _without_bridge(spec)
+    spec = without_bridge(spec)
     template = spec.task_template
     if any(attachment.target in (HOST, HOST_NETWORK) for attachment in template.networks):
         return _on_host_network(spec)
@@ -57,7 +57,7 @@ def resolve_networks(view: View, spec: ServiceSpec) -> ServiceSpec:
     return msgspec.structs.replace(spec, task_template=template)
 
 
-def _without_bridge(spec: ServiceSpec) -> ServiceSpec:
+def without_bridge(spec: ServiceSpec) -> ServiceSpec:
     """Drop the network `bridge`: tasks have outbound access through their node anyway."""
     template = spec.task_template
     rest = tuple(

@@ -5,12 +5,17 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.editor import Editor
 from manager.store.codec import encode
+from manager.store.tables import tables_of
+from shoal.common.compose.without_folder import KeptReader
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.apps.deploys import DeployRequest, RollbackRequest
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.sidecars import owner_names
@@ -158,3 +163,24 @@ async def test_rollback_explains_a_nodes_network(shop: AppCluster) -> None:
     deployer = with_local_network(shop, "proxy")
     with pytest.raises(InvalidArgument, match="On w1, run `docker network rm proxy`"):
         await deployer.dry_run(await deployer.version("shop", RollbackRequest(version=1)))
+
+
+@simulated
+async def test_editor_keeps_the_bridge_in_the_file(shop: AppCluster) -> None:
+    text = (
+        "services:\n"
+        "  web: {image: one, network_mode: bridge}\n"
+        "  api: {image: one, network_mode: bridge, links: [db]}\n"
+        "  db: {image: db, network_mode: bridge}\n"
+    )
+    written = WrittenProject(directory="/p", merged=("c.yaml",), texts={"c.yaml": text})
+    await shop.deploy(KeptReader(written).document(), written=written)
+    networks = [shop.service(key).spec.task_template.networks for key in ("web", "api")]
+    view = tables_of(shop.memory.objects())
+    editor = Editor(view, view.services_of_app("shop"), "shop", written)
+    assert (editor.source().text, editor.source().notices) == (text, ())
+
+    edit = editor.edit(replace(editor.source(), text=text.replace("one", "two")))
+    await shop.roll_out(edit.intent, 0)
+    assert shop.images()["web"].startswith("two")
+    assert [shop.service(key).spec.task_template.networks for key in ("web", "api")] == networks
