@@ -20,7 +20,12 @@ from manager.backup.volumes.catalog import (
     snapshot_tags,
 )
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
-from manager.backup.volumes.failed_data import check_not_emptied, restore_doubt, trusting
+from manager.backup.volumes.failed_data import (
+    check_not_emptied,
+    restore_doubt,
+    restored_snapshot,
+    trusting,
+)
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.kept_uploads import KeptUploads
@@ -65,7 +70,13 @@ from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.volumes.copy_progress import CopyKind
-from shoal.model.volumes.snapshot_content import BEFORE_UPDATE, DOUBT, MEMBER_IMAGE, MEMBER_OF
+from shoal.model.volumes.snapshot_content import (
+    BEFORE_UPDATE,
+    COPY_OF_FAILED,
+    DOUBT,
+    MEMBER_IMAGE,
+    MEMBER_OF,
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -305,6 +316,8 @@ class BackupJob:
         tags = snapshot_tags(self._volume, self._tools.cluster_id, run.run, run.reason)
         tags |= REQUESTED if run.is_requested else {}
         tags |= {DOUBT: doubt} if doubt else {}
+        if doubt and (source := restored_snapshot(self._tools.memory, self._volume)):
+            tags[COPY_OF_FAILED] = source
         return tags | self._member_tags()
 
     def _run_of(self, begun: VolumeBackupRecord) -> DatabaseBackup:

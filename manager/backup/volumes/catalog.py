@@ -13,7 +13,13 @@ from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import AppBackup, SavedVolume
 from shoal.model.backups.volume_backups import DUMP
-from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT, MEMBER_IMAGE, MEMBER_OF
+from shoal.model.volumes.snapshot_content import (
+    BEFORE_RESTORE,
+    COPY_OF_FAILED,
+    DOUBT,
+    MEMBER_IMAGE,
+    MEMBER_OF,
+)
 
 _LONGEST_BACKUP = timedelta(hours=1)
 
@@ -37,6 +43,7 @@ class Saved(Struct, frozen=True, kw_only=True):
     member_image: str = ""
     trigger: str = ""
     doubt: str = ""
+    copy_of_failed: str = ""
 
     @property
     def is_replaced_data(self) -> bool:
@@ -84,6 +91,7 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
                 member_of=tags.get(MEMBER_OF, ""),
                 member_image=tags.get(MEMBER_IMAGE, ""),
                 doubt=tags.get(DOUBT, ""),
+                copy_of_failed=tags.get(COPY_OF_FAILED, ""),
             )
 
 
@@ -93,17 +101,31 @@ def newest_backup(volume: AppVolume, snapshots: Iterable[Snapshot]) -> Saved | N
     return max(own, key=lambda s: s.taken_at, default=None)
 
 
-def last_good(doubted: Saved, saved: Iterable[Saved]) -> Saved | None:
-    """Return the newest earlier snapshot of the same copy that has no doubt."""
+def last_good(doubted: Saved, saved: Sequence[Saved]) -> Saved | None:
+    """Return the newest earlier snapshot of the copy without a doubt or a failed restore."""
+    failed = {entry.copy_of_failed for entry in saved}
+    return _last_undoubted(doubted, (s for s in saved if s.snapshot not in failed))
+
+
+def _last_undoubted(doubted: Saved, saved: Iterable[Saved]) -> Saved | None:
     own = (s for s in saved if (s.repository, s.copy) == (doubted.repository, doubted.copy))
     earlier = (s for s in own if s.taken_at < doubted.taken_at and not s.is_replaced_data)
     return max((s for s in earlier if not s.doubt), key=lambda s: s.taken_at, default=None)
 
 
 def last_good_runs(saved: Sequence[Saved]) -> set[str]:
-    """Return the ID of the last good backup of each copy whose newest one has a doubt."""
+    """Return the IDs of the last good backups of each copy whose newest one has a doubt.
+
+    A backup whose restore has failed is kept too, because the fault may be the image's.
+    """
     newest = newest_of_each(entry for entry in saved if not entry.is_replaced_data)
-    return {good.run for entry in newest if entry.doubt and (good := last_good(entry, saved))}
+    return {
+        good.run
+        for entry in newest
+        if entry.doubt
+        for good in (last_good(entry, saved), _last_undoubted(entry, saved))
+        if good is not None
+    }
 
 
 def up_to(snapshots: Iterable[Saved], at: datetime | None) -> list[Saved]:

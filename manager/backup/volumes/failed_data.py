@@ -13,6 +13,7 @@ from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View, is_stopped
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import update_rule
 from shoal.model.errors import FailedPrecondition
@@ -26,6 +27,15 @@ def restore_doubt(view: View, volume: AppVolume, now: datetime) -> str:
     for service in filter(None, map(view.service_named, names)):
         if not _works(view, service, now):
             return f"service {service.spec.name} failed on this data after its restore"
+    return ""
+
+
+def restored_snapshot(view: View, volume: AppVolume) -> str:
+    """Return the snapshot that the app's last restore has put into the volume, or ""."""
+    restore = view.keyed(AppRestore, volume.app)
+    for restored in restore.volumes if restore is not None else ():
+        if restored.is_done and (restored.name, restored.copy) == (volume.name, volume.copy):
+            return restored.snapshot
     return ""
 
 

@@ -143,3 +143,19 @@ async def test_rollback_with_data_warns_about_a_doubted_backup(shop):
     shop.apps.disks.doubts = ()
     assert (await shop.roll_back()).succeeded
     assert "a table was written to" in " ".join((await shop.apps.restored()).steps)
+
+
+@simulated
+async def test_backup_whose_restore_failed_is_not_named_as_the_last_good_one(apps):
+    await apps.deploy(app_with("data"))
+    apps.write(shop_data="good")
+    await apps.schedule()
+    (good,) = await apps.call(apps.handlers.list_scheduled)
+    apps.write(shop_data="old")
+    await asyncio.sleep(HOUR)
+    crash_on_old_data(apps)
+    assert (await apps.restore(skip_backup=True)).error
+    await asyncio.sleep(10 * MINUTE)
+
+    assert apps.states() == {"shop_data": "damaged"}
+    assert re.findall(r"--backup ([\d-]+)", await effects(apps)) == [good.id]
