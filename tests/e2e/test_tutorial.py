@@ -53,6 +53,7 @@ def test_tutorial_runs_with_shoal_alone(tmp_path, pytestconfig):
             "KEY=your-secret-key": f"KEY={KEYS.secret_key}",
             "https://ntfy.example.com": ntfy.url,
             "@hourly": "@yearly",  # no backup may come between the DROP TABLE and the restore
+            "all data in 7 days": "all data in 2557 days",  # a check follows each backup
         }
         use_authority(terminal, ca, tmp_path / "root.pem")
 

@@ -42,7 +42,9 @@ class Manager:
             self.is_started |= "shop" not in body.except_apps
         self.has_taken_over |= path == shoal_routes.TAKE_OVER.path()
 
-    async def call(self, _method, _path, kind, *, body):
+    async def call(self, _method, path, kind, *, body=None, query=None):
+        if path == shoal_routes.RUNNING_COPIES.path():
+            return []
         self.requests.append((kind, body.app))
         if kind is LaterDefinition:
             if self._refusal is not None and body.app == "shop":
@@ -51,7 +53,7 @@ class Manager:
         return LostDataRestore(restore=await self.get(body.app, RestoreStatus))
 
     async def get(self, path, kind, query=None):
-        if path in (shoal_routes.TOKEN_LIST.path(), shoal_routes.RUNNING_COPIES.path()):
+        if path == shoal_routes.TOKEN_LIST.path():
             return []
         if path == git_routes.SOURCE_LIST.path():
             return [SourceStatus(app="blog", url="")]
