@@ -24,34 +24,35 @@ from shoal.model.stored_causes import Why, parse_cause
 class Occasion(Enum):
     """What happens to a service that has exited with 0, in the words of the manual."""
 
-    FIRST_EXIT = "It has no `restart` key, and exits during the deploy that creates it."
-    LATER_EXIT = "It has no `restart` key, and exits after that deploy."
-    DEPLOY = "`shoal deploy` or `shoal rollback` finds it unchanged."
+    FIRST_EXIT = "The service has no `restart` key, and exits during its first deploy."
+    LATER_EXIT = "The service has no `restart` key, and exits at any later time."
+    DEPLOY = "You deploy or roll back, and the service is unchanged."
     REPLACED_DEPENDENCY = (
         "A deploy, rollback, update or change of settings replaces the tasks of a dependency."
     )
     NAMED_DEPLOY = (
-        "`shoal deploy` names only ended services, and a dependency has got a new task since"
-        " the last run."
+        "You run `shoal deploy SERVICE` with ended services only, and a dependency has got a"
+        " new task since the service last ran."
     )
     EMPTIED_DATA = (
-        "`shoal deploy` finds that all its data is new, and a service awaits it with"
-        " `service_completed_successfully`."
+        "You deploy, all data of the service and its dependencies is [new](#new-data), and"
+        " another service depends on it with `service_completed_successfully`."
     )
-    OTHER_DATA = "Its data is restored, or a command finds new data in any other case."
-    START = "`shoal app start APP` finds it ended in an app that was not stopped."
+    OTHER_DATA = "The service's data is restored, or is new in any other case."
+    START = "You run `shoal app start APP`, and the app was not stopped."
     START_AFTER_STOP = (
-        "`shoal app start APP` follows `shoal app stop`, or a start or restart of another"
-        " service needs it as a dependency."
+        "You run `shoal app start APP` after `shoal app stop`, or you start or restart a"
+        " service that depends on this one."
     )
-    NAMED_START = "`shoal app start APP/SERVICE` names it."
-    RESTART = "`shoal app restart` is for the whole app, or names it."
+    NAMED_START = "You run `shoal app start APP/SERVICE`."
+    RESTART = "You run `shoal app restart` for the whole app or for this service."
     RESTARTED_DEPENDENCY = (
-        "`shoal app restart` names a dependency for which it has `restart: true`."
+        "You restart a dependency for which the service has `restart: true` in `depends_on`."
     )
-    SCALE = "`shoal scale` names it."
+    SCALE = "You run `shoal scale` for the service."
     START_AFTER_FAILURE = (
-        "It has failed instead, and a start or restart does not name it. No stop came between."
+        "The service has failed instead of exiting with 0, and was not stopped since. You run"
+        " `shoal app start` or `shoal app restart` without naming it."
     )
 
 
@@ -60,7 +61,7 @@ class Answer(Enum):
 
     RUN = "Runs"
     RUN_WITHOUT_DATA = "Runs if it has no data"
-    TELL = "Tells"
+    TELL = "Prints a hint"
     LEAVE = "Stays ended"
 
 

@@ -61,34 +61,34 @@ class Kind(Enum):
 class Sign(Enum):
     """The reasons for a role, in the words of the manual."""
 
-    SCHEDULE = "It has a schedule."
+    SCHEDULE = "It has a cron schedule."
     CONVERTED = "Shoal made it a job, because all its replicas exited with 0."
     JOB_MODE = (
-        "Its `deploy.mode` is a job mode, or a service awaits it with"
-        " `service_completed_successfully`."
+        "Its `deploy.mode` is `replicated-job` or `global-job`, or another service depends on"
+        " it with `service_completed_successfully`."
     )
     REACHABLE = "It has a published port, a domain or another route."
-    MEMBER = "It is a member of a cluster."
+    MEMBER = "It is a [member of a cluster](services.md#members-of-a-cluster)."
     AWAITED_SETUP = (
-        "A service awaits it with `service_healthy`, and it has no `restart` key and has not"
-        " run for 10 minutes yet. It may be a setup step, so its own exit counts as that of an"
-        " undecided service."
+        "Another service depends on it with `service_healthy`, but it may be a setup step: it"
+        " has no `restart` key, and has not run for 10 minutes yet. Unlike other servers, it"
+        " is not restarted when it exits with 0."
     )
-    AWAITED_HEALTHY = "A service awaits it with `service_healthy` otherwise."
+    AWAITED_HEALTHY = "Another service depends on it with `service_healthy`."
     LONG_RUN = (
-        "One of its tasks has ever run for 10 minutes. That does not count if it has both"
-        ' `restart: "no"` and a job\'s name.'
+        "One of its tasks has run for 10 minutes. This sign does not apply to a service that"
+        ' has `restart: "no"` and is named like a job.'
     )
     RESTARTS_ALWAYS = "It has `restart: always` or `restart: unless-stopped`."
-    OLDER = "Shoal 0.5 or earlier, or the `docker` CLI, created it."
+    OLDER = "Shoal has no record of the deploy that created it, as when the `docker` CLI did."
     CHANGED_BY_CLI = "It has no `restart` key, and the `docker` CLI made its last change."
     JOB_NAME = (
-        "It has a job's name: one with a word such as `migrate`, `init` or `setup`. With"
-        ' `restart: "no"`, the words `seed` and `import` count too.'
+        "It is named like a job: its name has a word such as `migrate`, `init` or `setup`."
+        ' With `restart: "no"`, the words `seed` and `import` count too.'
     )
     LONE_RUN = (
-        'It has `restart: "no"`, or `seed` or `import` in its name. It has no health check or'
-        " volume, and no other service uses it."
+        'It has `restart: "no"`, or `seed` or `import` in its name. In addition, it has no'
+        " health check and no volume, and no other service uses it."
     )
     NONE = "None of the above applies."
 
