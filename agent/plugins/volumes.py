@@ -65,7 +65,8 @@ class PluginVolumes:
         Without a driver, any existing volume of that name matches.
         """
         known = self._records.get(name)
-        owner = known.driver if known else "local" if name in self._local else ""
+        local_owner = "local" if name in self._local else ""
+        owner = known.driver if known else local_owner
         if owner and driver and short_name(owner) != short_name(driver):
             raise _name_taken(name, owner)
         if not (owner or is_volume_plugin(driver)) and (driver or options):

@@ -77,9 +77,10 @@ def _has_only_directories(held: int, allowed: int) -> int:
         names = [entry.name for entry in islice(entries, allowed + 1)]
     for name in names:
         with open_entry(held, name) as child:
-            if not stat.S_ISDIR(os.fstat(child).st_mode):
+            if not stat.S_ISDIR(os.fstat(child).st_mode) or allowed < 1:
                 return -1
-            if allowed < 1 or (allowed := _has_only_directories(child, allowed - 1)) < 0:
+            allowed = _has_only_directories(child, allowed - 1)
+            if allowed < 0:
                 return -1
     return allowed
 

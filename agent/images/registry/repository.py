@@ -184,13 +184,16 @@ class Repository:
 
     async def tags(self, is_wanted: Callable[[str], bool] = bool) -> list[str]:
         """Return the wanted tags, in the registry's order. Never returns a part of them."""
-        path, found = f"{self._path}/tags/list", None
+        path = f"{self._path}/tags/list"
+        found = None
         try:
             found = await self._tag_pages(f"{path}?n={_PAGE_SIZE}", is_wanted)
         except RegistryError as error:
             if error.status != HTTPStatus.BAD_REQUEST:  # it may allow only smaller pages
                 raise
-        if found is None and (found := await self._tag_pages(path, is_wanted)) is None:
+        if found is None:
+            found = await self._tag_pages(path, is_wanted)
+        if found is None:
             raise InvalidArgument("the list of tags is incomplete: its pages repeat")
         return found
 

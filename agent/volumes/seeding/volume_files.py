@@ -74,7 +74,12 @@ def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, 
     `is_private`: no container can reach the file for at least a clock tick.
     """
     is_coarse = status.st_ctime_ns % _SECOND == 0
-    tick = 2 * _SECOND if is_coarse else 0 if is_private else _CLOCK_TICK
+    if is_coarse:
+        tick = 2 * _SECOND
+    elif is_private:
+        tick = 0
+    else:
+        tick = _CLOCK_TICK
     is_settled = status.st_ctime_ns + tick <= time.time_ns()
     return (status.st_ino, status.st_ctime_ns) if is_settled else None
 

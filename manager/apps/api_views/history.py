@@ -30,18 +30,19 @@ def history(view: View, app: str, now: datetime = EPOCH) -> list[HistoryEntry]:
         behind = _keys(found, (*facts.behind, *facts.stale))
         if version.number == (current or found.last_number):
             behind = services_behind(view, found) or behind
-        is_partial = behind and version.state is VersionState.DEPLOYED
-        specs, note = version.services.values(), note_of(view, version)
+        state: str = version.state
+        if version.number == held:
+            state = "held"
+        elif behind and version.state is VersionState.DEPLOYED:
+            state = "partial"
+        specs = version.services.values()
+        note = note_of(view, version)
         entries.append(
             HistoryEntry(
                 version=version.number,
                 created_at=version.created_at,
                 source=version.source,
-                state="held"
-                if version.number == held
-                else "partial"
-                if is_partial
-                else version.state,
+                state=state,
                 failed=version.state is VersionState.FAILED,
                 current=version.number == current,
                 changes=version.changes,

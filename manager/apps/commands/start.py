@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Collection, Iterator, Mapping
 from datetime import timedelta
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -54,6 +55,13 @@ from shoal.model.sidecars import owner_names
 _NAMED = 5
 
 
+class _Selection(NamedTuple):
+    """The services to start again if they have ended, and the names of those asked for."""
+
+    services: list[Service]
+    asked_for: Collection[str]
+
+
 class Start:
     """One request to start services. With `restarts`, those that run get new tasks."""
 
@@ -76,20 +84,13 @@ class Start:
         needed = _with_dependencies(view, app, named, scope.followers)
         named |= {name: needed[name] for name in scope.followers if name in needed}
         self._notices = scope.notices
-        # A restart replaces the tasks of the named services anyway, and runs no job. It starts
-        # those that have ended instead, because an update fails if their work ends again.
-        ended = [
-            name for name, service in named.items() if _has_only_ended(view, service, named)
-        ]
-        others = [
-            service
-            for name, service in needed.items()
-            if not restarts or is_stopped(view, service) or name not in named or name in ended
-        ]
+        if restarts:
+            selection = _restart_selection(view, named, needed)
+        else:
+            selection = _Selection(list(needed.values()), asked_for=named if names else ())
         is_denied = partial(needs_admin, operations.checks, view)
-        asked_for = ended if restarts else named if names else ()
         self._ended = choose_ended(
-            view, others, asked_for, is_denied, restarts=restarts, is_whole_app=not names
+            view, *selection, is_denied, restarts=restarts, is_whole_app=not names
         )
         # They had completed before, as certbot does with its port, and may do so again.
         self._may_complete = self._ended.completed - set(named if names else ())
@@ -215,6 +216,23 @@ def _progress(step: ServiceStep, now: StepState) -> Progress:
     words = {"Updating": "Restarting", "Updated": "Restarted"}
     word = words.get(now.state, now.state) if step.action is Action.UPDATE else now.state
     return progress_of(short_name(step.spec), now.phase, word, now.detail)
+
+
+def _restart_selection(
+    view: View, named: Mapping[str, Service], needed: Mapping[str, Service]
+) -> _Selection:
+    """Select the services that a restart starts instead of updating them.
+
+    A restart replaces the tasks of the named services anyway, and runs no job. It starts those
+    that have ended instead, because an update fails if their work ends again.
+    """
+    ended = [name for name, service in named.items() if _has_only_ended(view, service, named)]
+    services = [
+        service
+        for name, service in needed.items()
+        if is_stopped(view, service) or name not in named or name in ended
+    ]
+    return _Selection(services, asked_for=ended)
 
 
 def _follows(service: Service, named: Collection[str]) -> bool:

@@ -65,8 +65,9 @@ class _Mount(NamedTuple):
             return _Form(*local.owner, local.mode & _PERMISSIONS)
         if earlier is not None and earlier.has_owner:
             return earlier
-        mode = local.mode if local is not None else earlier.mode if earlier is not None else 0
-        return _Form(0, 0, _EXECUTABLE if mode & stat.S_IXUSR else default)
+        known = earlier if local is None else local
+        is_executable = known is not None and known.mode & stat.S_IXUSR
+        return _Form(0, 0, _EXECUTABLE if is_executable else default)
 
     @property
     def wanted(self) -> ReferenceFile:

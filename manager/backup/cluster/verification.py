@@ -70,9 +70,14 @@ def _open_sealed_values(snapshot: Snapshot) -> None:
 def differences(backup: View, running: View) -> tuple[str, ...]:
     """List the objects created, changed or removed since the backup."""
     before, now = _definitions(backup), _definitions(running)
+
+    def change(name: str) -> str:
+        if name not in before:
+            return "created"
+        return "changed" if name in now else "removed"
+
     return tuple(
-        f"{name}: "
-        + ("created" if name not in before else "changed" if name in now else "removed")
+        f"{name}: {change(name)}"
         for name in sorted(before.keys() | now.keys())
         if before.get(name) != now.get(name)
     )

@@ -118,8 +118,11 @@ class KeptUploads:
             now = self._tools.clock.now()
             return self._editing(lost_contacts=1, furthest=self._bytes_read, interrupted_at=now)
         earlier = self._work.lost_contacts
-        count = 1 if self._has_uploaded else earlier + 1 if earlier else 0
-        return self._editing(lost_contacts=count if self._has_lost_contact else 0)
+        if not self._has_lost_contact:
+            return self._editing(lost_contacts=0)
+        if self._has_uploaded:
+            return self._editing(lost_contacts=1)
+        return self._editing(lost_contacts=earlier + 1 if earlier else 0)
 
     def _editing(self, **fields: object) -> list[Change]:
         view, now = self._tools.memory, self._tools.clock.now()

@@ -153,7 +153,8 @@ def followed_backup(
         return None
     if last is not None and last.method == DUMP:
         return None
-    read_at = record.ended_at if record.is_restored else last.at if last else None
+    backed_up_at = last.at if last else None
+    read_at = record.ended_at if record.is_restored else backed_up_at
     return database if (read_at or record.created_at) < database.updated_at <= now else None
 
 

@@ -22,16 +22,20 @@ from shoal.model.errors import Unavailable
 _MAX_BYTES = 32 << 10
 _NAME_SECONDS = 3.0
 _own_names = Lookups[str](1)
+_TLS_PORT = 465
+_SUBMISSION_PORT = 587
+_RELAY_PORT = 25
 
 
 async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
     """Send an email, with STARTTLS if offered. A password requires TLS."""
     url = URL(spec.url)
     is_tls = url.scheme == "smtps"
+    plain_port = _SUBMISSION_PORT if spec.user else _RELAY_PORT
     trust = await asyncio.to_thread(public_tls_context, extra_roots=spec.ca)
     client = aiosmtplib.SMTP(
         hostname=url.raw_host,
-        port=url.explicit_port or (465 if is_tls else 587 if spec.user else 25),
+        port=url.explicit_port or (_TLS_PORT if is_tls else plain_port),
         local_hostname=await _own_name(),
         username=spec.user or None,
         password=spec.secret or None,

@@ -88,23 +88,32 @@ def _observed(view: View, task: Task, before: RunTask | None, *, is_replaced: bo
     ended_at = status.timestamp if task.ended else task.updated_at
     reason = status.err
     if state is RunState.INTERRUPTED and not reason:
-        reason = (
-            "a new run replaced it" if is_replaced else task.reason if not task.wanted else ""
-        )
-    code = status.container.exit_code if status.container else 0
-    has_exited = state is RunState.FAILED or status.state is TaskState.SHUTDOWN
+        if is_replaced:
+            reason = "a new run replaced it"
+        elif not task.wanted:
+            reason = task.reason
+    earlier_node = before.node if before else ""
     return RunTask(
         id=task.id,
         slot=task.slot,
         node_id=task.node_id,
-        node=node.name if node is not None else before.node if before else "",
+        node=node.name if node is not None else earlier_node,
         state=state,
         began_at=began_at if state.is_open else min(began_at, ended_at),
         ended_at=None if state.is_open or state is RunState.UNKNOWN else ended_at,
-        exit_code=0 if state is RunState.SUCCEEDED else code if code and has_exited else None,
+        exit_code=_exit_code(task, state),
         reason=reason if len(reason) <= REASON_LENGTH else f"{reason[: REASON_LENGTH - 1]}…",
         has_log=bool(status.container and status.container.container_id),
     )
+
+
+def _exit_code(task: Task, state: RunState) -> int | None:
+    if state is RunState.SUCCEEDED:
+        return 0
+    status = task.status
+    code = status.container.exit_code if status.container else 0
+    has_exited = state is RunState.FAILED or status.state is TaskState.SHUTDOWN
+    return code if code and has_exited else None
 
 
 def _state_of(task: Task) -> RunState:

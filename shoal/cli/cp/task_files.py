@@ -102,7 +102,9 @@ class TaskFiles:
             found = await self._stat(path := posixpath.join(path, part))
             if found and found.link_target:
                 found = await self._stat(path := found.link_target)
-            kind = "missing" if not found else "directory" if found.mode & DIRECTORY else "file"
+            kind = "missing"
+            if found:
+                kind = "directory" if found.mode & DIRECTORY else "file"
         return Destination(written, path, kind), True
 
     async def _stat(self, path: str) -> _Stat | None:

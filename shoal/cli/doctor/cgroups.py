@@ -42,8 +42,12 @@ def judge(mounts: str, offered: str) -> Iterable[Finding]:
         )
         return
     v1 = {"io" if name == "blkio" else name for name in v1}
-    controllers = v1 if v1 - {"rw", "name=systemd"} else set(offered.split())
-    layout = "v2" if controllers is not v1 else "hybrid (v1 controllers)" if v2 else "v1"
+    if v1 - {"rw", "name=systemd"}:
+        controllers = v1
+        layout = "hybrid (v1 controllers)" if v2 else "v1"
+    else:
+        controllers = set(offered.split())
+        layout = "v2"
     missing = {**_REQUIRED, **_OPTIONAL}.keys() - controllers
     missing_required = sorted(missing & _REQUIRED.keys())
     for name in missing_required:

@@ -55,7 +55,10 @@ def _entries(
 ) -> Iterator[tuple[str, str | None]]:
     text, at = text.replace("\r\n", "\n"), 0
     try:
-        while (skipped := _SKIPPED.match(text, at)) and (at := skipped.end()) < len(text):
+        while skipped := _SKIPPED.match(text, at):
+            at = skipped.end()
+            if at >= len(text):
+                break
             name, value, at = _entry(text, at, expand)
             yield name, value
     except ValueError as error:

@@ -51,8 +51,11 @@ class _Dumper(yaml.SafeDumper):  # type: ignore[misc]  # PyYAML has no types
         if isinstance(data, str):
             # Older docker CLIs read y and n as true and false.
             is_plain = is_plain_text(data) and data.lower() not in ("y", "n")
-            style = "|" if "\n" in data else None if is_plain else '"'
-            style = style if data.replace("\n", "").isprintable() else '"'
+            style = None if is_plain else '"'
+            if not data.replace("\n", "").isprintable():
+                style = '"'
+            elif "\n" in data:
+                style = "|"
             return self.represent_scalar("tag:yaml.org,2002:str", str(data), style)
         if isinstance(data, Mapping):
             return self.represent_mapping("tag:yaml.org,2002:map", data)

@@ -30,8 +30,10 @@ def mounts(request: ContainerRequest) -> list[dict[str, Any]]:
 
 def _defaults(request: ContainerRequest) -> list[dict[str, Any]]:
     read = "rw" if request.host.privileged else "ro"
-    asked = security(request.host.security_opt).writable_cgroups
-    cgroups = read if asked is None else ("rw" if asked else "ro")
+    writable_cgroups = security(request.host.security_opt).writable_cgroups
+    if writable_cgroups is None:
+        writable_cgroups = request.host.privileged
+    cgroups = "rw" if writable_cgroups else "ro"
     safe = ["nosuid", "noexec", "nodev"]
     return [
         _mount("proc", "proc", "/proc", safe),

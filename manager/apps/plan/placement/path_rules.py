@@ -45,7 +45,9 @@ class PathOutcome:
         # If the candidates cannot be queried, the first task that starts reveals where the path
         # is.
         is_guess = chosen in need.unknown - need.holders and len(possible) > 1
-        self._chosen = need.pin[0] if need.pin is not None else None if is_guess else chosen
+        self._chosen = None if is_guess else chosen
+        if need.pin is not None:
+            self._chosen = need.pin[0]
 
     @property
     def rule(self) -> PathRule:

@@ -84,7 +84,9 @@ class EtcdWatch:
             symptom = "It does not keep running" if has_exited else await self._symptom()
             if not symptom:
                 await use_up_skipped_entries(self._kv)
-            since = (monotonic() if since is None else since) if symptom else None
+                since = None
+            elif since is None:
+                since = monotonic()
             is_lasting = since is not None and monotonic() - since >= UNAVAILABLE_SECONDS
             if cause := self._unreadable():
                 await asyncio.to_thread(self._reports.report, problems.unreadable_record(cause))

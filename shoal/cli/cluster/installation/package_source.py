@@ -91,12 +91,13 @@ async def choose_source(paths: Sequence[Path], cluster: Client | None) -> Packag
             f"{paths[0]} is Shoal {chosen.version}, but the cluster runs {offered.version}:"
             " leave out --package, or run `shoal cluster upgrade` first"
         )
+    default_oldest = "" if offered else OLDEST_VERSION
     source = PackageSource(
         version=chosen.version,
         digest=chosen.source,
         files={package.architecture: package.path for package in given},
         is_own=chosen.source == own,
-        oldest=given[0].oldest if given else "" if offered else OLDEST_VERSION,
+        oldest=given[0].oldest if given else default_oldest,
     )
     if offered and offered.source == chosen.source:
         source.cluster, source.in_cluster = cluster, offered.architectures
