@@ -24,7 +24,8 @@ class GitJobHandlers:
 
     @handles(git_routes.GIT_JOB)
     async def run(self, call: Call) -> web.StreamResponse:
-        job, changed = await call.body(GitJob), asyncio.Event()
+        job = await call.body(GitJob)
+        changed = asyncio.Event()
         output = JobOutput(job, self._clock, changed.set)
         stream = await call.stream("application/json")
         async with heartbeats(stream, output.take, changed):

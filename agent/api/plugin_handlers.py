@@ -149,7 +149,8 @@ async def _download(
     name: str,
     use: Callable[[Content], Coroutine[Any, Any, None]],
 ) -> web.StreamResponse:
-    granted, remote = (await _list(call, "privileges")).privileges, call.text("remote")
+    granted = (await _list(call, "privileges")).privileges
+    remote = call.text("remote")
 
     async def work(report: OnProgress) -> None:
         async with plugins.contents.pulled(remote, _auth(call), granted, report) as content:

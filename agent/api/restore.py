@@ -60,7 +60,8 @@ class RestoreHandlers:
 
     @handles(shoal_routes.RECREATE)
     async def recreate(self, call: Call) -> web.StreamResponse:
-        body, address = await _snapshot(call, after_line=True), call.text("advertise")
+        body = await _snapshot(call, after_line=True)
+        address = call.text("advertise")
         return call.json_bytes(
             await self._commands.recreate(body, await self._state(), address)
         )
@@ -69,7 +70,8 @@ class RestoreHandlers:
     async def verify(self, call: Call) -> web.StreamResponse:
         if self._membership.is_manager:
             return await reverse_proxy.forward(call, self._manager)
-        snapshot, state = await _snapshot(call), await self._state()
+        snapshot = await _snapshot(call)
+        state = await self._state()
         return call.json_bytes(await self._commands.verify_backup(snapshot, state))
 
     async def _state(self) -> HostState:

@@ -23,7 +23,8 @@ class ReviewFileHandlers:
 
     @handles(git_routes.REVIEW_FILES_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        app, digests = call.parts["app"], (await call.body(ReviewFiles)).digests
+        app = call.parts["app"]
+        digests = (await call.body(ReviewFiles)).digests
 
         def is_own(image: Image) -> bool:
             is_made = image.manifest_digest in digests or (

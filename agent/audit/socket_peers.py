@@ -50,7 +50,8 @@ class SocketPeers:
 
     async def identify(self, call: Call) -> Caller:
         """Return the request's caller. A build for a review app has only that app's rights."""
-        caller, header = await self._caller(call), call.request.headers.get(REVIEW_HEADER)
+        caller = await self._caller(call)
+        header = call.request.headers.get(REVIEW_HEADER)
         if not header or call.path not in BUILD_PATHS:
             return caller
         _, app = parse_review_header(header)
@@ -99,7 +100,8 @@ class SocketPeers:
         for found in _CONTAINER_ID.findall(groups):
             if name := self._container_name(found):
                 return CallerKind.CONTAINER, name
-        user, login = await self._user(uid), int(process_file(pid, "loginuid") or uid)
+        user = await self._user(uid)
+        login = int(process_file(pid, "loginuid") or uid)
         if login in (uid, _NO_LOGIN):
             return CallerKind.USER, user
         return CallerKind.USER, f"{await self._user(login)} as {user}"

@@ -115,10 +115,8 @@ class VolumeBackup:
         )
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
-        labels, users = (
-            await travelling_labels(self._engine, self._volume),
-            await self._survey.users(),
-        )
+        labels = await travelling_labels(self._engine, self._volume)
+        users = await self._survey.users()
         content, dump = SnapshotContent(labels=labels), None
         was_changing = False
         try:

@@ -169,7 +169,8 @@ class RestoreTest:
         if (memory := await asyncio.to_thread(_available_memory) // 2) < _LEAST_MEMORY:
             raise ResourceExhausted("the node has too little free memory for a second server")
         host_files = await host_files_of(loader)
-        volume, cgroup = self._job.restore.volume, await background_cgroup()
+        volume = self._job.restore.volume
+        cgroup = await background_cgroup()
         self._started = isolated(loader, volume, host_files, memory, cgroup)
         return self._started.loader
 

@@ -182,7 +182,8 @@ class Script:
     async def _check_exit(
         self, process: asyncio.subprocess.Process, errors: asyncio.Task[str], output: str = ""
     ) -> None:
-        said, status = await errors, await process.wait()
+        said = await errors
+        status = await process.wait()
         if status:
             reason = last_lines(said or output, {**launch_of(self._container).env, **self._env})
             message = f"{self._title} failed with exit code {status}"

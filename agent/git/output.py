@@ -45,10 +45,8 @@ class JobOutput:
                 self._log(line.decode(errors="replace"))
             else:
                 event = msgspec.json.decode(line, type=GitEvent)
-                commit, inputs = (
-                    event.commit or self._facts.commit,
-                    event.inputs or self._facts.inputs,
-                )
+                commit = event.commit or self._facts.commit
+                inputs = event.inputs or self._facts.inputs
                 self._facts, self.result = GitEvent(commit=commit, inputs=inputs), event.result
         if self._lines or self._facts.commit or self._facts.inputs:
             self._changed()

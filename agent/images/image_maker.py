@@ -94,7 +94,8 @@ class ImageMaker:
         """
         if archive is None:
             return await self._add(draft, ())
-        limit, compresses = self._store.max_archive_bytes, await self.compresses(draft)
+        limit = self._store.max_archive_bytes
+        compresses = await self.compresses(draft)
         async with self._store.temporary_directory() as work:
             layer = await write_layer(archive, work / "layer", limit, is_compressed=compresses)
             if written is not None:

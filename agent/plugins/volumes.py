@@ -181,7 +181,8 @@ class PluginVolumes:
 
         Only plugins whose names pass `is_wanted` are queried.
         """
-        before, lists = list(self._records), await self.survey.lists(is_wanted)
+        before = list(self._records)
+        lists = await self.survey.lists(is_wanted)
         rows: dict[str, tuple[PluginVolume, Json]] = {}
         for plugin, (remotes, failure) in lists.items():
             if not failure and self.survey.scopes.get(plugin) == "global":
@@ -263,7 +264,8 @@ class PluginVolumes:
         while True:
             mount_id = new_hex_id()
             path = await self._call_mount(driver, name, mount_id)
-            has_mount, volume = await _has_mount(driver, path), self._records[name]
+            has_mount = await _has_mount(driver, path)
+            volume = self._records[name]
             if has_mount or volume.has_mount is False or not volume.refused_unmounts:
                 break
             self._records.set_reference(name, mount_id, None)

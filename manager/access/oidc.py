@@ -188,10 +188,8 @@ async def _exchange(spec: OidcSpec, found: _Discovery, ticket: _Ticket, code: st
 
 def _verify(token: str, keys: Claims, issuer: str, client_id: str, nonce: str) -> Claims:
     try:
-        key_id, key_set = (
-            jwt.get_unverified_header(token).get("kid"),
-            jwt.PyJWKSet.from_dict(keys),
-        )
+        key_id = jwt.get_unverified_header(token).get("kid")
+        key_set = jwt.PyJWKSet.from_dict(keys)
         claims: Claims = jwt.decode(
             token,
             (key_set[key_id] if key_id else key_set.keys[0]).key,

@@ -41,7 +41,8 @@ class RebootHandlers:
 
     @handles(shoal_routes.REBOOT_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
-        request, operations = await call.body(RebootRequest), await self._backend.read(call)
+        request = await call.body(RebootRequest)
+        operations = await self._backend.read(call)
         now, leader = self._backend.clock.now(), self._backend.leader()
         if request.cron:
             requests.new_schedule(self._view, request, now)
@@ -58,7 +59,8 @@ class RebootHandlers:
 
     @handles(shoal_routes.REBOOT_START)
     async def start(self, call: Call) -> web.StreamResponse:
-        request, view = await call.body(RebootRequest), self._view
+        request = await call.body(RebootRequest)
+        view = self._view
         if request.cron:
             path = shoal_routes.REBOOT_SCHEDULE_SET.path()
             raise InvalidArgument(f"this route reboots at once: send a schedule to {path}")
@@ -90,11 +92,9 @@ class RebootHandlers:
 
     @handles(shoal_routes.REBOOT_SCHEDULE_SET)
     async def set_schedule(self, call: Call) -> web.StreamResponse:
-        request, view, now = (
-            await call.body(RebootRequest),
-            self._view,
-            self._backend.clock.now(),
-        )
+        request = await call.body(RebootRequest)
+        view = self._view
+        now = self._backend.clock.now()
 
         def replace() -> tuple[Change, ...]:
             return (put(view, requests.new_schedule(view, request, now)),)

@@ -75,11 +75,9 @@ class VolumeMoveHandlers:
         self, stream: Stream, volume: str, source: Node, target: Node
     ) -> None:
         """Only an image with a digest can be fetched in advance. A task fetches any other."""
-        view, agents, sealer = (
-            self._memory,
-            self._backend.agents,
-            self._backend.operations.sealer,
-        )
+        view = self._memory
+        agents = self._backend.agents
+        sealer = self._backend.operations.sealer
         services = moving_services(view, volume, source.id)
         for image, service in {image_of(s.spec): s for s in services}.items():
             name, _, digest = image.partition("@")

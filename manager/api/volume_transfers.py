@@ -74,7 +74,8 @@ class VolumeTransferHandlers:
 
         With `reboots`, only tell which reboot a move would have to wait for.
         """
-        request, name = await call.body(HoldRequest), self._backend.operations.ids.new()
+        request = await call.body(HoldRequest)
+        name = self._backend.operations.ids.new()
         if call.flag("reboots"):
             reboot = volume_moves.awaited_reboot(self._memory, request)
             return call.json(HoldStatus(id="", stopped=False, waits_for=reboot))
@@ -147,10 +148,8 @@ class VolumeTransferHandlers:
         """Copy the volume `name` from the hold's source node to its target node."""
         # COMPAT(peer 0.6): A newer client asks for a pass.
         await self._backend.read(call)
-        hold, name = (
-            volume_moves.stopped_hold(self._memory, call.parts["id"]),
-            call.text("name"),
-        )
+        hold = volume_moves.stopped_hold(self._memory, call.parts["id"])
+        name = call.text("name")
         if hold.source is None or hold.target is None or name not in hold.volumes:
             raise InvalidArgument(f"this hold does not move volume {name}")
         query = list(call.request.query.items())

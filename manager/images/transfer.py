@@ -72,7 +72,8 @@ class ImageTransfer:
         yield _file("oci-layout", b'{"imageLayoutVersion":"1.0.0"}')
         entries, sent = [], set[str]()
         for name in names:
-            copies, digest = await self._copies(name), _digest_of(name)
+            copies = await self._copies(name)
+            digest = _digest_of(name)
             content, manifest = await self._manifest(copies, digest)
             entries.append(
                 {"mediaType": manifest.media_type, "digest": digest, "size": len(content)}

@@ -84,10 +84,8 @@ def _as_started(
     service: Service, task: Task, backend: str, server: Options
 ) -> tuple[ServiceSpec, Options]:
     """Return the spec and server options that a task was started with."""
-    made_from, wanted = (
-        comparable_template(task.service_spec),
-        comparable_template(service.spec),
-    )
+    made_from = comparable_template(task.service_spec)
+    wanted = comparable_template(service.spec)
     if task.service_id == service.id and made_from.container_spec != wanted.container_spec:
         # The previous spec has labels that were corrected after the task had started.
         for spec in filter(None, (service.previous_spec, task.service_spec)):

@@ -74,10 +74,8 @@ class VolumeMoveHandlers:
             self._engine.volumes.release(reader)
 
     async def _stream_step(self, call: Call, step: str, directory: Path) -> web.StreamResponse:
-        stream, source = (
-            await call.stream("application/octet-stream"),
-            call.chunks(_CHUNK_BYTES),
-        )
+        stream = await call.stream("application/octet-stream")
+        source = call.chunks(_CHUNK_BYTES)
         # After an error, the next step finds that the stream is cut short.
         with suppress(ClusterError), bulk_transfer():
             async with running_step(
@@ -89,7 +87,8 @@ class VolumeMoveHandlers:
 
     @handles(shoal_routes.MOVE_RECEIVE)
     async def receive(self, call: Call) -> web.StreamResponse:
-        name, stream = _name(call), await call.stream("application/json")
+        name = _name(call)
+        stream = await call.stream("application/json")
         changed = asyncio.Event()
         async with (
             watched_copy(None) as watch,
@@ -139,7 +138,8 @@ class VolumeMoveHandlers:
     @handles(shoal_routes.MOVE_SWAP)
     async def swap(self, call: Call) -> web.StreamResponse:
         """Make a completed copy the volume of this node."""
-        name, swap = _name(call), await call.body(MoveSwap)
+        name = _name(call)
+        swap = await call.body(MoveSwap)
         await (check := partial(self._check_replaceable, call))()
         async with staging_directory(self._engine) as staged:
             await asyncio.to_thread(self._copies.take, name, swap.token, staged)

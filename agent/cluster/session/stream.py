@@ -47,7 +47,8 @@ class GrpcMessageStream:
     async def _end_reason(self) -> ClusterError:
         """Return the reason why the manager ended the stream."""
         stream = self._stream
-        code, details = await stream.code(), await stream.details()
+        code = await stream.code()
+        details = await stream.details()
         if code is grpc.StatusCode.OK:
             return Unavailable("the manager ended the session")
         return from_status(

@@ -242,7 +242,8 @@ class NodeImages:
 
     async def describe(self, name: str) -> RemoteDescriptor | None:
         """Describe an image that other nodes have; None if a registry must be queried."""
-        reference, holders = parse_reference(name), await self._find_holders(name)
+        reference = parse_reference(name)
+        holders = await self._find_holders(name)
         if not holders.digest or (reference.digest and not holders.peers.made_here):
             return None
         # a registry image with this name would be a different image

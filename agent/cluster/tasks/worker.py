@@ -130,7 +130,8 @@ class Worker:
         self._journal = journal
         self._controllers = controllers
         self._links = links
-        self._payloads, self._network = links.payloads, links.network
+        self._payloads = links.payloads
+        self._network = links.network
         self._proxies = links.proxies
         self._reports = reports
         self._clock = clock
@@ -238,7 +239,8 @@ class Worker:
     async def _save_and_catch_up(self) -> None:
         """Write the journal, and run what has waited for it, unless later assignments run."""
         await self._wait_for_writer()  # assignments may be postponed during this wait
-        postponed, running = self._postponed, self._running
+        postponed = self._postponed
+        running = self._running
         await self._save()
         if postponed is None:
             return
@@ -389,7 +391,8 @@ class Worker:
                 group.create_task(self._links.run_loop(loop), name=loop.name)
             while True:
                 manager = await self._started.get()
-                task, run = manager.task.id, partial(self._run_task, manager)
+                task = manager.task.id
+                run = partial(self._run_task, manager)
                 loop = Loop("task", run, of=task, fails_upgrade=False, backoff=TASK_RETRY)
                 group.create_task(self._links.run_loop(loop), name=f"task {task}")
 

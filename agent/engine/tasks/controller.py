@@ -178,10 +178,8 @@ class EngineController:
             await self._check_owners(container)
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
-                addresses, is_slow = (
-                    self.state().addresses,
-                    self._latest_task().may_start_slowly,
-                )
+                addresses = self.state().addresses
+                is_slow = self._latest_task().may_start_slowly
                 if await ports.is_over(container, addresses, may_start_slowly=is_slow):
                     self._slow_starts.forget(self._task)
                     self._lacks_ports = ports.lacks_ports
@@ -277,7 +275,8 @@ class EngineController:
 
     async def _check_first_health(self, container: Container) -> None:
         """Fail an unhealthy starting task once its allowed start time has passed."""
-        health, started_at = container.health, container.state.started_at
+        health = container.health
+        started_at = container.state.started_at
         if health is not None and health.log and started_at and _is_unhealthy(container):
             if self._latest_task().may_start_slowly:
                 report_delay(Why.SLOW_START().text)
@@ -292,7 +291,8 @@ class EngineController:
 
     async def _check_health(self, container: Container) -> None:
         """Stop the container and fail the task if it is unhealthy, or report it if spared."""
-        health, is_spared = container.health, self._is_spared(container)
+        health = container.health
+        is_spared = self._is_spared(container)
         if _is_unhealthy(container):
             if not is_spared:
                 await self._stop_failed(container, Why.STOPPED_UNHEALTHY().text)
@@ -408,7 +408,8 @@ class EngineController:
         container = self.find_container()
         if container is None:
             return ContainerState()
-        state, endpoint = container.state, container.record.endpoint
+        state = container.state
+        endpoint = container.record.endpoint
         ports = endpoint.ports if endpoint is not None else ()
         if PUBLISH in self._task.run_options:
             # A status has no addresses, so clients would show these ports as public.

@@ -72,10 +72,8 @@ class CatalogFile:
         `frees`: the change frees disk space, so it is also accepted while the disk is full, and
         written later.
         """
-        save, content = (
-            self._files.keep if frees else self._files.write,
-            encode_catalog(catalog),
-        )
+        save = self._files.keep if frees else self._files.write
+        content = encode_catalog(catalog)
         save(self._path, content, replace_file)
         self._write_copy(content)
 

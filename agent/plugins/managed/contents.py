@@ -95,10 +95,8 @@ class PluginContents:
     async def push(
         self, record: PluginRecord, auth: RegistryAuth | None, progress: OnProgress
     ) -> Pushed:
-        image, reference = (
-            self._images.find(record.content.image_id),
-            parse_reference(record.name),
-        )
+        image = self._images.find(record.content.image_id)
+        reference = parse_reference(record.name)
         return await Pusher(self._images).push_images(reference, [image], auth, progress)
 
     async def check_trust(self, content: Content) -> None:

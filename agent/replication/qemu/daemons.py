@@ -127,7 +127,8 @@ class Daemons:
             daemon.process = await self._starter.start(command, daemon.directory, _NAME)
             return daemon.process
 
-        process, pauses = await uninterrupted(start()), poll_pauses()
+        process = await uninterrupted(start())
+        pauses = poll_pauses()
         try:
             async with asyncio.timeout(_START_SECONDS):
                 while not (daemon.directory / command_lines.PID_FILE).exists():

@@ -125,7 +125,8 @@ class TaskSeeding:
 
     async def _rebuild_record(self, volume: Volume, file: RecordFile) -> None:
         """Rebuild a lost record from the volume's previous seed, or the current one."""
-        origin, current = await self._on_files(file.last_seed), self.request.seed
+        origin = await self._on_files(file.last_seed)
+        current = self.request.seed
         is_other = origin is not None and origin.key != current.key
         for seed in (origin, current) if origin and is_other else (current,):
             try:
@@ -146,7 +147,8 @@ class TaskSeeding:
     async def _update_if_due(
         self, volume: Volume, file: RecordFile, *, may_update: bool
     ) -> None:
-        seed, summary = self.request.seed, await self._on_files(file.summary)
+        seed = self.request.seed
+        summary = await self._on_files(file.summary)
         if summary is None or not is_due(summary, self.request.service_id, seed):
             return
         is_held = content_digest(summary.untracked) == content_digest(seed.untracked)

@@ -36,7 +36,8 @@ class CanaryHandlers:
 
     @handles(shoal_routes.CANARY_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
-        view, app = (await self._backend.read(call)).memory, call.parts["app"]
+        view = (await self._backend.read(call)).memory
+        app = call.parts["app"]
         traffic = await self._traffic(app, _COUNTER_SECONDS)
         with_key = may_preview(current_caller())
         statuses = []

@@ -60,7 +60,8 @@ class DataRollbackHandlers:
 
     @handles(shoal_routes.APP_DATA_ROLLBACK)
     async def roll_back(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(DataRollbackRequest)
+        app = call.parts["app"]
+        request = await call.body(DataRollbackRequest)
         if follower := await self._deployer.repeated(app, request.request_id):
             return await roll_out(call, follower, ())
         intent, _ = await self.intent(app, request)
@@ -78,7 +79,8 @@ class DataRollbackHandlers:
     ) -> tuple[Rollback, DataRollback]:
         """Return the rollback and its restore, if the caller may replace that data."""
         operations, view = self._operations, self._operations.memory
-        intent, now = await self._deployer.version(app, request), self._backend.clock.now()
+        intent = await self._deployer.version(app, request)
+        now = self._backend.clock.now()
         restore_requests.check_idle(view, app)
         take_over.check_not_paused(view)
         if not (history := existing_history(view, app)).live:

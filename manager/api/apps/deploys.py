@@ -130,12 +130,14 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_BINDS)
     async def binds(self, call: Call) -> web.StreamResponse:
-        deployer, request = await self._deployer(), await call.body(DeployRequest)
+        deployer = await self._deployer()
+        request = await call.body(DeployRequest)
         return call.json(await deployer.bind_roots(call.parts["app"], request))
 
     @handles(shoal_routes.APP_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
-        deployer, request = await self._deployer(), await call.body(DeployRequest)
+        deployer = await self._deployer()
+        request = await call.body(DeployRequest)
         intent = await deployer.project(call.parts["app"], request)
         if caller_apps():
             self._backend.access.images.check_names(NameChanges(given=request.build_tags))
@@ -143,7 +145,9 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
-        app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
+        app = call.parts["app"]
+        deployer = await self._deployer()
+        backend = self._backend
         from manager.apps.commands.deployer import UnconfirmedRisks
 
         request = await call.body(DeployRequest)
@@ -212,7 +216,9 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_PLAN_UPDATE)
     async def plan_update(self, call: Call) -> web.StreamResponse:
-        app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
+        app = call.parts["app"]
+        deployer = await self._deployer()
+        backend = self._backend
         from manager.apps.commands.image_update import unchanged_summary, update_intent
 
         request = await call.body(UpdateRequest)
@@ -224,7 +230,9 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:
-        app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
+        app = call.parts["app"]
+        deployer = await self._deployer()
+        backend = self._backend
         from manager.apps.commands.deployer import UnconfirmedRisks
         from manager.apps.commands.image_update import finish_unchanged, update_intent
 
@@ -270,7 +278,8 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        operations, app = await self._backend.read(call), call.parts["app"]
+        operations = await self._backend.read(call)
+        app = call.parts["app"]
         if not is_review_app(view := operations.memory, app):
             return call.json(await self._remover(call).remove())
 

@@ -31,7 +31,9 @@ class GrantHandlers:
 
     @handles(git_routes.GRANT_CHANGE)
     async def change(self, call: Call) -> web.StreamResponse:
-        app, request, backend = call.parts["app"], await call.body(GrantsChange), self._backend
+        app = call.parts["app"]
+        request = await call.body(GrantsChange)
+        backend = self._backend
         await self._operations.barrier.wait()
         if request.add:
             await require_new_managers(self._view, backend.ask_agent, Capability.GIT_GRANTS)

@@ -75,7 +75,9 @@ class GitHandlers:
 
     @handles(git_routes.SOURCE_SET)
     async def set(self, call: Call) -> web.StreamResponse:
-        app, request, backend = call.parts["app"], await call.body(SourceRequest), self._backend
+        app = call.parts["app"]
+        request = await call.body(SourceRequest)
+        backend = self._backend
         await backend.operations.barrier.wait()
         await require_new_managers(self._view, backend.ask_agent, Capability.GIT_SOURCES)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
@@ -87,7 +89,8 @@ class GitHandlers:
 
     @handles(git_routes.SOURCE_SYNC)
     async def sync(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.optional_body(SyncRequest) or SyncRequest()
+        app = call.parts["app"]
+        request = await call.optional_body(SyncRequest) or SyncRequest()
         if (relayed := await relay_to_leader(self._backend, call, request)) is not None:
             return relayed
         await self._requests.resume(app)

@@ -33,7 +33,8 @@ class HistoryHandlers:
 
     @handles(history_routes.APP_HISTORY)
     async def versions(self, call: Call) -> web.StreamResponse:
-        operations, app = await self._backend.read(call), call.parts["app"]
+        operations = await self._backend.read(call)
+        app = call.parts["app"]
         view, is_viewer = operations.memory, current_caller().is_viewer
         entries = history(view, app, self._backend.clock.now())
         if all(entry.state in ("deployed", "partial") for entry in entries):
@@ -43,7 +44,8 @@ class HistoryHandlers:
 
     @handles(history_routes.APP_JOBS)
     async def jobs(self, call: Call) -> web.StreamResponse:
-        operations, app = await self._backend.read(call), call.parts["app"]
+        operations = await self._backend.read(call)
+        app = call.parts["app"]
         view, wanted = operations.memory, call.text("job")
         if not (view.services_of_app(app) or stored_versions(view, app)):
             raise missing_app(view, app)

@@ -85,13 +85,15 @@ class LifecycleHandlers:
 
     @handles(shoal_routes.APP_ACCEPT_DATA)
     async def accept_data(self, call: Call) -> web.StreamResponse:
-        request, app = await call.body(AcceptedData), call.parts["app"]
+        request = await call.body(AcceptedData)
+        app = call.parts["app"]
         names = await accept_data(self._operations, app, request.services)
         return call.json(AcceptedData(services=names))
 
     @handles(shoal_routes.APP_RUN)
     async def run(self, call: Call) -> web.StreamResponse:
-        request, runs = await call.body(RunRequest), self._runs(call)
+        request = await call.body(RunRequest)
+        runs = self._runs(call)
         await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
         service = await runs.create(request)
         stream = await call.stream("application/json")
@@ -100,7 +102,8 @@ class LifecycleHandlers:
 
     @handles(shoal_routes.APP_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
-        request, runs = await call.body(CopyRequest), self._runs(call)
+        request = await call.body(CopyRequest)
+        runs = self._runs(call)
         await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
         service = await runs.create_for_copy(request)
         stream = await call.stream("application/json")

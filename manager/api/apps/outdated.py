@@ -37,7 +37,8 @@ class OutdatedHandlers:
 
     @handles(shoal_routes.OUTDATED_CHECK)
     async def check(self, call: Call) -> web.StreamResponse:
-        request, operations = await call.body(CheckRequest), await self._backend.read(call)
+        request = await call.body(CheckRequest)
+        operations = await self._backend.read(call)
         apps, now = self._apps(request.app), self._backend.clock.now()
         checks = await check_apps(
             operations, self._backend.ask_agent, apps, fresh=request.no_cache

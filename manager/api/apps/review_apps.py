@@ -25,7 +25,8 @@ class ReviewHandlers:
 
     @handles(git_routes.REVIEW_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
-        view, app = (await self._backend.read(call)).memory, call.parts["app"]
+        view = (await self._backend.read(call)).memory
+        app = call.parts["app"]
         reviews = [review for review in reviews_of(view, app) if caller_sees(review.own_name)]
         if not (reviews or has_reviews_of(caller_apps(), app)):
             raise PermissionDenied(
@@ -35,7 +36,8 @@ class ReviewHandlers:
 
     @handles(git_routes.REVIEW_CLAIM)
     async def claim(self, call: Call) -> web.StreamResponse:
-        backend, request = self._backend, await call.body(ReviewRequest)
+        backend = self._backend
+        request = await call.body(ReviewRequest)
         operations = backend.operations
         # An older manager would neither confine the review app nor remove it.
         await require_new_managers(operations.memory, backend.ask_agent, Capability.REVIEW_APPS)

@@ -42,7 +42,8 @@ class SettingsHandlers:
         return call.json(found)
 
     async def _listed(self, call: Call, *, with_values: bool) -> SettingsList:
-        operations, app = await self._backend.read(call), call.parts["app"]
+        operations = await self._backend.read(call)
+        app = call.parts["app"]
         if operations.memory.keyed(AppSettings, app) is None:
             return SettingsList()
         await import_in_thread("manager.apps.commands.settings_requests")

@@ -66,7 +66,8 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_SCHEDULE)
     async def set_schedule(self, call: Call) -> web.StreamResponse:
-        request, changes = await call.body(ScheduleRequest), await self._changes(call)
+        request = await call.body(ScheduleRequest)
+        changes = await self._changes(call)
         schedule.check_request(self._memory, request, self._now())
         needs_storage = (
             self._memory.all_keyed(VolumeSchedule)
@@ -81,7 +82,8 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_SCHEDULE_CHANGE)
     async def change_schedule(self, call: Call) -> web.StreamResponse:
-        change, changes = await call.body(ScheduleChange), await self._changes(call)
+        change = await call.body(ScheduleChange)
+        changes = await self._changes(call)
         changes.request_for(change)  # refuses a bad request
         if (limit := change.verify_limit) is not None:
             await self._require_new_managers(Capability.VERIFY_LIMIT)
@@ -108,7 +110,8 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_REVOKE_PASSPHRASES)
     async def revoke_passphrases(self, call: Call) -> web.StreamResponse:
-        credentials, changes = await call.body(Credentials), await self._changes(call)
+        credentials = await call.body(Credentials)
+        changes = await self._changes(call)
         schedule.check_passphrase(credentials)
         if (relayed := await self._relay(call, credentials)) is not None:
             return relayed

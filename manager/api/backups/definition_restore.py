@@ -65,7 +65,8 @@ class DefinitionRestoreHandlers:
         self, call: Call, step: Callable[[DefinitionRestore], Awaitable[Struct]]
     ) -> web.StreamResponse:
         backend, operations = self._backend, self._operations
-        app, request = call.parts["app"], await call.body(DefinitionRestoreRequest)
+        app = call.parts["app"]
+        request = await call.body(DefinitionRestoreRequest)
         if caller_is_limited():
             raise PermissionDenied(
                 "restoring an app's definition needs the role admin"

@@ -68,7 +68,8 @@ class RecreationHandlers:
         await self._backend.read(call)
         if self._memory.keyed(Recreation, RECREATED) is None:
             return call.json(None)
-        absent, cluster = await self._absent_images(), self._memory.loaded_cluster()
+        absent = await self._absent_images()
+        cluster = self._memory.loaded_cluster()
         view, starts = self._memory, self._starts
         restores = view.all_keyed(AppRestore)
         if starts.waiting or any(r.state == RestoreState.RUNNING for r in restores):
@@ -146,7 +147,8 @@ class RecreationHandlers:
 
     @handles(shoal_routes.RECREATION_START)
     async def start(self, call: Call) -> web.StreamResponse:
-        request, view = await call.body(StartRequest), self._memory
+        request = await call.body(StartRequest)
+        view = self._memory
 
         def decide() -> Iterable[Change]:
             record = self._record()

@@ -82,7 +82,8 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.APP_BACKUP_CREATE)
     async def back_up(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(BackupRequest)
+        app = call.parts["app"]
+        request = await call.body(BackupRequest)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
         take_over.check_not_paused(self._memory)
@@ -100,7 +101,8 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.APP_RESTORE_TEST)
     async def test_restore(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(RestoreTestRequest)
+        app = call.parts["app"]
+        request = await call.body(RestoreTestRequest)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
         await check_leader(self._backend, Capability.RESTORE_TESTS)
@@ -127,7 +129,8 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.APP_RESTORE_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(RestoreRequest)
+        app = call.parts["app"]
+        request = await call.body(RestoreRequest)
         await self._check(call, request)
         if (relayed := await self._relay(call, request)) is not None:
             return relayed
@@ -138,11 +141,13 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.APP_RESTORE)
     async def restore(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(RestoreRequest)
+        app = call.parts["app"]
+        request = await call.body(RestoreRequest)
         await self._check(call, request)
         if (relayed := await self._relay(call, request)) is not None:
             return relayed
-        planned, start = await self._plan(app, request), restore_requests.start_restore
+        planned = await self._plan(app, request)
+        start = restore_requests.start_restore
         return call.json(
             await self._operations.writer.write(
                 lambda: start(self._operations, app, request, planned, self._now())

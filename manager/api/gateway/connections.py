@@ -57,10 +57,8 @@ class Connections:
 
     def peer(self, call: Call) -> Peer:
         """Return the client of a request; for the ingress's, the one that it reports."""
-        peer, headers = (
-            self._peers.get(call.request.transport, Peer("", None)),
-            call.request.headers,
-        )
+        peer = self._peers.get(call.request.transport, Peer("", None))
+        headers = call.request.headers
         if not self._domain.is_ingress_key(headers.get(INGRESS_KEY_HEADER, "")):
             return peer
         visitor = self._domain.visitor(headers.get("X-Forwarded-For", ""))

@@ -162,7 +162,8 @@ class RequestLimits:
     async def _container_id(self, name: str, depth: int = 0) -> str:
         """Return a container's id; reject it if it has or shares privileges."""
         shown = await self._get("/containers", name, "json")
-        host, mounts = await asyncio.to_thread(_host_config, shown), shown["Mounts"]
+        host = await asyncio.to_thread(_host_config, shown)
+        mounts = shown["Mounts"]
         found = [
             *privileges.of_host_config(host),
             *privileges.of_labels(shown["Config"]["Labels"]),

@@ -94,7 +94,8 @@ class LoginHandlers:
     async def change_password(self, call: Call) -> web.StreamResponse:
         """Change the caller's password and start a new session, ending all others."""
         principal = self._sessions.check(bearer_token(call)).principal
-        name, login = principal.name, await _read_login(call)
+        name = principal.name
+        login = await _read_login(call)
         if not login.new_password:
             raise InvalidArgument("the new password is missing", field="newPassword")
         try:

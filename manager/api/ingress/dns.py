@@ -36,7 +36,8 @@ class DnsHandlers:
 
     @handles(shoal_routes.DNS_CONNECT)
     async def connect(self, call: Call) -> web.StreamResponse:
-        access, zones = parse_access(await call.body(ZoneRequest)), await self._zones(call)
+        access = parse_access(await call.body(ZoneRequest))
+        zones = await self._zones(call)
         await require_new_managers(self._view, self._backend.ask_agent, Capability.DNS_RECORDS)
         await zones.connect(access)
         return await self.status(call)

@@ -26,7 +26,8 @@ class FloatingIPHandlers:
 
     @handles(shoal_routes.FLOATING_IP_SET)
     async def set(self, call: Call) -> web.StreamResponse:
-        request, switch = await call.body(FloatingIPRequest), await self._switch(call)
+        request = await call.body(FloatingIPRequest)
+        switch = await self._switch(call)
         await (switch.check if call.flag("check") else switch.set)(request)
         return await self.status(call)
 

@@ -87,10 +87,8 @@ def _staying(drained: Simulation, node: Node) -> tuple[str, ...]:
 def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
     """Forecast the effect of the node failing now."""
     down = replace(node, state=NodeState.DOWN, session=None, lost_since=now, down_since=now)
-    simulation, loses_quorum = (
-        Simulation(today, now, ids),
-        quorum_of(today, {node.id}).spare < 0,
-    )
+    simulation = Simulation(today, now, ids)
+    loses_quorum = quorum_of(today, {node.id}).spare < 0
     gaps = _Gaps(simulation.view, node)
     if loses_quorum:
         simulation.view.apply([Update(down)])

@@ -64,13 +64,15 @@ class HostHandlers:
 
     @handles(shoal_routes.NODE_LABEL_FORECAST)
     async def label_forecast(self, call: Call) -> web.StreamResponse:
-        wanted, node = await call.body(NodeLabels), await self._node(call)
+        wanted = await call.body(NodeLabels)
+        node = await self._node(call)
         warnings = tuple(label_warnings(self._view, node, wanted.labels))
         return call.json(LabelForecast(warnings=warnings))
 
     @handles(shoal_routes.NODE_SET_AVAILABILITY)
     async def availability(self, call: Call) -> web.StreamResponse:
-        wanted, node = await call.body(AvailabilityChange), await self._node(call)
+        wanted = await call.body(AvailabilityChange)
+        node = await self._node(call)
         spec = replace(node.spec, availability=wanted.availability)
         await self._nodes.update(node.id, spec, node.version)
         return call.empty(204)
@@ -103,7 +105,8 @@ class HostHandlers:
     async def remove_item(self, call: Call) -> web.StreamResponse:
         if (kind := call.parts["kind"]) not in LISTS:
             raise NotFound(f"nodes have no {kind}, only {', '.join(LISTS)}")
-        node, name = await self._node(call), call.parts["name"]
+        node = await self._node(call)
+        name = call.parts["name"]
         is_image_id = kind == "images" and name.startswith("sha256:")
         # Removing an image with several tags by id needs force, which would also delete the
         # last copy of an image that a service needs.

@@ -55,7 +55,8 @@ class Picture(Struct, frozen=True, kw_only=True):
 async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> Picture:
     """Take a snapshot of the cluster, reusing unchanged rows from `last`."""
     view, me = backend.operations.memory, backend.operations.me
-    problems, services = await watch.look(), {}
+    problems = await watch.look()
+    services = {}
     faults = _faults(problems)
     for identity, standing in watch.standings.items():
         rows, fault = last.services.get(identity), faults.get(standing.service.spec.name, "")

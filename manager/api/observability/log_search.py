@@ -225,10 +225,8 @@ class _ClusterSearch:
                     continue
             except ClusterError as error:
                 failure = error
-            is_first, is_refused = (
-                node.id in self._awaited,
-                isinstance(failure, InvalidArgument),
-            )
+            is_first = node.id in self._awaited
+            is_refused = isinstance(failure, InvalidArgument)
             missing = MissingAnswer(LINES, node.name, str(failure))
             if is_first and is_refused and node.id not in self._reached:
                 raise failure

@@ -349,7 +349,8 @@ class Deployer:
     ) -> Planned:
         """Plan and write an intent. Return the plan, with its unconfirmed risks."""
         planned = await self._pipeline.plan(intent)
-        writer, first = self._operations.writer, planned.plan
+        writer = self._operations.writer
+        first = planned.plan
         await writer.check_room(Group((*first.all_changes, *first.version_changes)))
         announced: set[str] = set()
         for _ in range(len(first.objects) + ATTEMPTS):
@@ -378,7 +379,8 @@ class Deployer:
             if step.changes
         )
         notices = tuple(filterfalse(is_downtime, plan.notices_of_rollout))
-        app, number = plan.version.app, plan.version.number
+        app = plan.version.app
+        number = plan.version.number
         follower = Follower(self._operations, self._ask_agent, app, number, notices, lines)
         follower.has_work = bool(plan.services)
         follower.records = AppRecords(self._operations, self._clock, app)

@@ -48,11 +48,9 @@ def choose_ended(
     """Choose among the services of a start or restart; the user has `named` some of them."""
     choice = EndedChoice()
     for service in (service for service in services if not job_schedule(service.spec)):
-        tasks, spec, is_named = (
-            readiness_of(view, service),
-            service.spec,
-            service.spec.name in named,
-        )
+        tasks = readiness_of(view, service)
+        spec = service.spec
+        is_named = service.spec.name in named
         has_ended = tasks.given_up or (tasks.completed and not is_job(spec))
         if has_ended and not is_named and needs_admin(spec):
             choice.notices.append(left_to_admin(spec))

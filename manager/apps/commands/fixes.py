@@ -139,11 +139,10 @@ class Fixes:
             await self._restore(list(previous.values()))
 
     async def _restore(self, earlier: Sequence[ServiceSpec]) -> None:
-        copy, sealer = (
-            await asyncio.to_thread(tables_of, self._view.objects()),
-            self._operations.sealer,
-        )
-        specs, withheld = [], await withheld_variables(self._operations, copy, self._app)
+        copy = await asyncio.to_thread(tables_of, self._view.objects())
+        sealer = self._operations.sealer
+        specs = []
+        withheld = await withheld_variables(self._operations, copy, self._app)
         for old in earlier:
             spec, _ = await asyncio.to_thread(restored_spec, copy, sealer, old, withheld)
             specs.append(resolved(copy, spec, None))

@@ -205,10 +205,8 @@ class SettingsRequests:
         An admin copies no withheld variable either: the other app's deployers could read it.
         """
         listing = await self.listing()
-        entries, secrets = (
-            present(listing.settings.variables),
-            set(listing.settings.secret_names),
-        )
+        entries = present(listing.settings.variables)
+        secrets = set(listing.settings.secret_names)
         if not entries:
             hint = self._similar_app()
             raise NotFound(

@@ -83,7 +83,8 @@ class SettingsRollout:
         The service `checked` is verified even if nothing changes.
         """
         if (rollout := self._rollout) is not None and rollout.has_work:
-            verdict, report = await _without_verdict(rollout, send), self._reporter(send)
+            verdict = await _without_verdict(rollout, send)
+            report = self._reporter(send)
             if verify is None or verdict.is_held or not verdict.succeeded:
                 return await report(DeployEvent(verdict=verdict))
             return await verify(report, verdict, rollout.names)

@@ -155,10 +155,8 @@ class Start:
         await self._shell.advance()
         states = self._shell.states
         watched = (name for name, s in states.services.items() if s.phase is Phase.WATCHING)
-        services, now = (
-            filter(None, map(self._memory.service_named, watched)),
-            self._clock.now(),
-        )
+        services = filter(None, map(self._memory.service_named, watched))
+        now = self._clock.now()
         looks = [self._watcher.look(service, now) for service in services]
         self._overdue = overdue_failures(self._memory, looks, now)
         for warning in interruption_warnings(self._memory, self._app, now):
@@ -252,7 +250,9 @@ def _with_dependencies(
     view: View, app: str, named: Collection[str], followers: Collection[str]
 ) -> dict[str, Service]:
     """Return the named services, their dependencies, and `followers`; dependencies first."""
-    services, waits, needed = named_services(view, app, ()), dependencies(view, app), set(named)
+    services = named_services(view, app, ())
+    waits = dependencies(view, app)
+    needed = set(named)
     for name in reversed(waits):
         if name in needed:
             needed.update(dependency.service for dependency in waits[name])
@@ -273,7 +273,9 @@ def _steps(
     Sleeping services are woken. A restart skips jobs, and sidecars that get new tasks with
     their owners anyway.
     """
-    actions, history, waits = {}, read_history(view, app), dependencies(view, app)
+    actions = {}
+    history = read_history(view, app)
+    waits = dependencies(view, app)
     for name, service in services.items():
         spec, has_ended = service.spec, name in ended.failed or name in ended.completed
         if has_ended or is_stopped(view, service) or is_asleep(view, service):

@@ -123,11 +123,9 @@ class VersionRecorder:
 
     async def _begin(self, spec: ServiceSpec) -> Storing:
         """Add a write to its batch, and return what builds its transaction."""
-        app, caller, is_of_stack = (
-            app_of(spec.labels),
-            current_caller(),
-            is_from_stack_file(spec),
-        )
+        app = app_of(spec.labels)
+        caller = current_caller()
+        is_of_stack = is_from_stack_file(spec)
         if app:
             (await self._batch_for(app, spec.name, is_of_stack)).written.add(spec.name)
 

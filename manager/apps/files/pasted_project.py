@@ -108,10 +108,8 @@ def _with_networks(service: Mapping[str, Any]) -> dict[str, Any]:
 def _text_of(request: NewApp) -> str:
     if len(request.text) > MAX_BYTES:
         raise InvalidArgument(f"the file is larger than {MAX_BYTES >> 10} KiB", field="Text")
-    text, image = (
-        request.text.removeprefix("\ufeff").replace("\r\n", "\n"),
-        request.image.strip(),
-    )
+    text = request.text.removeprefix("\ufeff").replace("\r\n", "\n")
+    image = request.image.strip()
     if bool(text.strip()) == bool(image):
         raise InvalidArgument("give either a Compose file or an image", field="Text")
     if image:

@@ -89,10 +89,8 @@ def _has_worked(view: View, spec: ServiceSpec) -> bool | None:
     states = Counter(t.status.state for t in tasks if has_same_tasks(t.service_spec, spec))
     if states[TaskState.RUNNING] or states[TaskState.COMPLETE]:
         return True
-    failed, stopped = (
-        states[TaskState.FAILED] + states[TaskState.REJECTED],
-        states[TaskState.SHUTDOWN],
-    )
+    failed = states[TaskState.FAILED] + states[TaskState.REJECTED]
+    stopped = states[TaskState.SHUTDOWN]
     return stopped > failed if failed or stopped else None
 
 

@@ -39,7 +39,8 @@ async def with_data_work(
     ask: AskAgent,
 ) -> DeployPlan:
     """Add the work to a plan, or raise why the managers or the caller cannot do it."""
-    app, swap = history.app, target.intent.swap
+    app = history.app
+    swap = target.intent.swap
     rule = target.intent.backup if _needs_backup(view, target, plan) else BackupRule.NONE
     if swap is None and rule is BackupRule.NONE:
         return plan
@@ -79,7 +80,8 @@ async def with_data_work(
 def _check_restored_images(target: Target) -> None:
     """A rollback keeps the stored variables, and these may name another release's image."""
     for name in sorted(target.new_images) if target.restores else ():
-        own, other = target.intent.app.services[name].spec, target.app.services[name].spec
+        own = target.intent.app.services[name].spec
+        other = target.app.services[name].spec
         if image_content(own) != image_content(other):
             old, new = (image_of(spec).partition("@")[0] for spec in (own, other))
             raise FailedPrecondition(
@@ -92,7 +94,8 @@ def _check_restored_images(target: Target) -> None:
 
 def _needs_backup(view: View, target: Target, plan: DeployPlan) -> bool:
     """Any service counts as one with data if its app has some: it may migrate a database."""
-    app, schedule = target.app.name, view.keyed(VolumeSchedule, SCHEDULED)
+    app = target.app.name
+    schedule = view.keyed(VolumeSchedule, SCHEDULED)
     is_scheduled = schedule is not None and (not schedule.apps or app in schedule.apps)
     built = target.deploy.built if target.deploy else ()
     steps = (step for step in plan.services if step.spec.name not in built)
@@ -111,7 +114,8 @@ def _changes_image(view: View, app: str, step: ServiceStep) -> bool:
     old, new = step.spec_change
     if old is not None or new is None:
         return bool(old and new and image_content(old) != image_content(new))
-    data, present = set(step.new_storage), (s.spec for s in view.services_of_app(app))
+    data = set(step.new_storage)
+    present = (s.spec for s in view.services_of_app(app))
     images = {
         image_content(spec) for spec in present if data.intersection(data_mounts(spec).values())
     }

@@ -304,7 +304,8 @@ class Pipeline:
         operations = self._operations
         notices = check_ingress_ports(view, target, is_admin=not caller_is_limited())
         is_denied = partial(needs_admin, operations.checks, view, untrusted=target.untrusted)
-        sealer, ids = operations.sealer, operations.ids
+        sealer = operations.sealer
+        ids = operations.ids
         with naming_earlier_app(view, target.deploy):
             plan = Planner(view, state, target, sealer, now, ids, is_denied).plan()
         stops = stop_notices(view, target, plan)

@@ -243,7 +243,9 @@ class Planner:
             self._refusals.append(f"{kind} {name}: {sentence.removeprefix(said)}")
 
     def _plan_objects(self) -> None:
-        app, draft, now = self._target.app, self._draft, self._now
+        app = self._target.app
+        draft = self._draft
+        now = self._now
         for network in app.networks:
             with self._checking("network", network.name):
                 self._add(
@@ -386,14 +388,16 @@ class Planner:
 
     def _keeping_job(self, spec: ServiceSpec, before: Service) -> ServiceSpec:
         """A project has a converted job as a service, and so may the version of a rollback."""
-        job, target = keeping_one_shot(spec, before.spec), self._target
+        job = keeping_one_shot(spec, before.spec)
+        target = self._target
         is_unchanged = bool(target.restores) and is_same_spec(job, before.spec)
         return job if target.deploy or is_unchanged else spec
 
     @cached_property
     def _members(self) -> set[str]:
         """The services that are certainly members of a cluster."""
-        view, target = self._view, self._target
+        view = self._view
+        target = self._target
         written = (service.spec for service in target.app.services.values())
         specs = specs_after(view, target.app.name, written, target.removed)
         groups = groups_of_specs(view, specs.values(), target.config_contents)
@@ -465,7 +469,9 @@ class Planner:
 
     def _plan_history(self) -> tuple[History, tuple[str, ...]]:
         """Plan the version and its sources. Return the history after that, and notices."""
-        state, target, intent = self._state, self._target, self._target.intent
+        state = self._state
+        target = self._target
+        intent = self._target.intent
         changes = any(step.action is not Action.KEEP for step in self._steps.values())
         planned = VersionPlan(self._view, self._draft, state, target, self._now)
         history, notices = planned.history(changes_services=changes), target.notices
@@ -489,7 +495,8 @@ class Planner:
         return history, notices
 
     def _plan_bind_record(self) -> None:
-        app, deploy = self._target.app.name, self._target.deploy
+        app = self._target.app.name
+        deploy = self._target.deploy
         binds = deploy.binds if deploy else ConvertedBinds()
         self._apply(
             *record_changes(self._draft, app, binds.volumes, binds.admin_images, self._now)

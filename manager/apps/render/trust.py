@@ -98,10 +98,8 @@ def prepared_changes(
     refresher: Refresher, old: ServiceSource, running: ServiceSource | None, result: Refreshed
 ) -> Iterator[Prepared]:
     """Yield the new values that may name other objects, if a deployer has chosen them."""
-    uses, kept = (
-        refresher.finder.of(old, result.spec),
-        refresher.settings.kept(result.spec.name),
-    )
+    uses = refresher.finder.of(old, result.spec)
+    kept = refresher.settings.kept(result.spec.name)
     entries = dict(refresher.settings.stored.variables)
     entries |= {key.name: one.entry for key, one in kept.items() if key.kind == VARIABLE}
     changed = refresher.changed_names(old, result.source, uses)

@@ -115,12 +115,10 @@ class Driver:
         return POLL_SECONDS if shell.states.is_held else REST_SECONDS
 
     def _load(self) -> Shell:
-        operations, view, clock, writer = (
-            self._operations,
-            self._memory,
-            self._clock,
-            self._writer,
-        )
+        operations = self._operations
+        view = self._memory
+        clock = self._clock
+        writer = self._writer
         stored = writer.stored() or self._rollout
         rollout, states = load(
             view,
@@ -167,9 +165,11 @@ class Driver:
     async def _forget_edits(self, shell: Shell) -> None:
         """Forget the manual edits that the deployed project has taken over."""
         stored = self._writer.stored() or self._rollout
-        deployed, unscaled = [], set()
+        deployed = []
+        unscaled = set()
         for name, step in shell.rollout.steps.items():
-            planned, phase = stored.services[name], shell.states.services[name].phase
+            planned = stored.services[name]
+            phase = shell.states.services[name].phase
             is_deployed = phase is Phase.SUCCEEDED and step.action is not Action.REMOVE
             is_spec_known = stored.is_last_version or not step.is_overtaken
             if planned.resets_edits and is_deployed and is_spec_known:
@@ -204,7 +204,8 @@ class Driver:
     async def _enable_ingress(self, shell: Shell) -> None:
         """Turn the ingress on for the cluster's first domain, or retry it with a new login."""
         stored = self._writer.stored() or self._rollout
-        email, before = stored.ingress_email, shell.states
+        email = stored.ingress_email
+        before = shell.states
         steps = (
             step for step in shell.rollout.steps.values() if step.action is not Action.REMOVE
         )

@@ -54,10 +54,8 @@ def step(
     stored, version = rollout.stored, None
     if stored is not None and stored.is_last_version:
         version = view.keyed(AppVersion, f"{stored.app}/{stored.app_version}")
-    alarm, wanted = (
-        Alarm(view, now, states.timers.taken_over_at),
-        version.services if version else {},
-    )
+    alarm = Alarm(view, now, states.timers.taken_over_at)
+    wanted = version.services if version else {}
     at = Situation(view, rollout, states, outcomes, alarm, wanted, [], list(states.notices))
     states = _Pass(at).run()
     return RolloutDecision(at.writes, states, alarm.wake_at)

@@ -96,10 +96,8 @@ def record_changes(
         spec for version in stored_versions(view, app) for spec in version.services.values()
     ]
     specs += current_specs(view, app).values()
-    in_use, mounted = (
-        {image for spec in specs for image in file_images(spec)},
-        bind_volumes(specs),
-    )
+    in_use = {image for spec in specs for image in file_images(spec)}
+    mounted = bind_volumes(specs)
     kept = {
         path: volume
         for path, volume in (stored.volumes.items() if stored is not None else ())

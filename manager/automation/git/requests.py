@@ -112,10 +112,8 @@ class SourceRequests:
 
         A source that fails already can be corrected step by step.
         """
-        stored, remote = (
-            self._memory.keyed(GitSource, source.app),
-            remote_of(self._sealer, source),
-        )
+        stored = self._memory.keyed(GitSource, source.app)
+        remote = remote_of(self._sealer, source)
         if stored is None or stored.failing_since or why_paused(self._memory, stored):
             return ()
         if (remote_of(self._sealer, stored), stored.branch) == (remote, source.branch):

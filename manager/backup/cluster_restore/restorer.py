@@ -199,11 +199,9 @@ class Restorer(Struct, frozen=True):
         snapshot = await checked_snapshot(self.config, chunks)
         if (membership := advertised_membership(self.config)) is None:
             raise FailedPrecondition("this host has no mesh: use `shoal cluster create --from`")
-        me, now, sealer = (
-            NodeID(self.ids.new()),
-            self.clock.now(),
-            Sealer(snapshot.header.data_key),
-        )
+        me = NodeID(self.ids.new())
+        now = self.clock.now()
+        sealer = Sealer(snapshot.header.data_key)
         incarnation = node_records.next_incarnation(snapshot.cluster, {me: own}, now)
         cluster = replace(
             with_new_authorities(snapshot.cluster, sealer, now),

@@ -87,7 +87,8 @@ class DefinitionRestore:
         return (await self._plan()).plan
 
     async def restore_volumes(self) -> RestoreStatus:
-        restoration, write = (await self._plan()).restoration, self._operations.writer.write
+        restoration = (await self._plan()).restoration
+        write = self._operations.writer.write
         if not restoration.volumes:
             raise FailedPrecondition(f"app {self._app} has no volume to restore")
         await write(lambda: (self._ending_earlier(), None))

@@ -93,10 +93,8 @@ class ImageRestore:
 
     async def _lost(self, images: Sequence[NeededImage]) -> Sequence[NeededImage]:
         """Return the images that no node has. Loading others would burden a slow node more."""
-        turns, patience_ends = (
-            asyncio.Semaphore(_QUERIES_AT_ONCE),
-            awake_time() + _SLOW_NODE_SECONDS,
-        )
+        turns = asyncio.Semaphore(_QUERIES_AT_ONCE)
+        patience_ends = awake_time() + _SLOW_NODE_SECONDS
 
         async def is_lost(image: NeededImage) -> bool:
             async with turns:
@@ -115,7 +113,8 @@ class ImageRestore:
         self, repository: ImageRepository, lost: Sequence[NeededImage]
     ) -> dict[str, str]:
         """Load several snapshots at once, so that a large app does not delay the others."""
-        snapshots, turns = await repository.snapshots(), asyncio.Semaphore(_LOADS_AT_ONCE)
+        snapshots = await repository.snapshots()
+        turns = asyncio.Semaphore(_LOADS_AT_ONCE)
         failures, wanted = dict[str, str](), defaultdict[str, list[NeededImage]](list)
         for image in lost:
             if (snapshot := newest_with(snapshots, [image.digest])) is not None:

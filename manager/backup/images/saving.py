@@ -101,10 +101,8 @@ class ImageBackups:
         wanted = {image.digest for image in (*own, *without_copy(self._memory, absent))}
         stored = set(before.stored) & {image.digest for image in (*own, *absent)}
         wanted |= stored
-        source, lacks_restic = (
-            self._tools.storages.scheduled(),
-            bool(wanted) and not is_installed(),
-        )
+        source = self._tools.storages.scheduled()
+        lacks_restic = bool(wanted) and not is_installed()
         if source is not None and (wanted or before.stored) and is_installed():
             try:
                 async with self._tools.storages.open(source) as repositories:

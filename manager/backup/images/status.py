@@ -111,10 +111,8 @@ def image_backup_of(view: View) -> ImageBackup:
 
 def verification_of(view: View) -> ImageVerification | None:
     """Return the record of the checks, if it is about the schedule's place."""
-    record, schedule = (
-        view.keyed(ImageVerification, SCHEDULED),
-        view.keyed(BackupSchedule, SCHEDULED),
-    )
+    record = view.keyed(ImageVerification, SCHEDULED)
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
     is_there = record and schedule and record.storage == storage_name(schedule.spec.destination)
     return record if is_there else None
 

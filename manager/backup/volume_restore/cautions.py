@@ -101,10 +101,8 @@ def _about_older_files(
 
 def _whole_backup(volumes: Sequence[RestoredVolume], saved: Sequence[Saved]) -> str:
     """Return the ID of the newest backup with all these volumes, and dumps before files."""
-    wanted, runs = (
-        {(v.repository, v.copy) for v in volumes},
-        defaultdict[str, list[Saved]](list),
-    )
+    wanted = {(v.repository, v.copy) for v in volumes}
+    runs = defaultdict[str, list[Saved]](list)
     for entry in saved:
         if (entry.repository, entry.copy) in wanted and not entry.is_replaced_data:
             runs[entry.run].append(entry)

@@ -389,7 +389,8 @@ class BackupJob:
 
     async def _note_size(self, repository: Repository) -> None:
         """Store the size from which the status computes the length of a round of checks."""
-        view, size = self._tools.memory, await repository.data_size()
+        view = self._tools.memory
+        size = await repository.data_size()
         names = {volume.name for volume in all_volumes(view)}
         await self._tools.commit.write_decided(
             "size of a repository",

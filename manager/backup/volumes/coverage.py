@@ -153,11 +153,9 @@ def _anonymous_places(view: View, service: Service) -> Iterator[_Place]:
 
 
 def _named_places(view: View, service: Service) -> Iterator[_Place]:
-    spec, is_shared, tasks = (
-        service.spec,
-        shared_plugins(view),
-        view.tasks_of_service(service.id),
-    )
+    spec = service.spec
+    is_shared = shared_plugins(view)
+    tasks = view.tasks_of_service(service.id)
     mounts = {mount.source: mount for mount in reversed(volume_mounts(spec))}
     slots = {task.slot for task in tasks if task.wanted}
     for claim in view.all_keyed(VolumeClaim, spec.name):

@@ -252,10 +252,8 @@ class NodeJobs:
     def server_of(self, switch: DataSwitch) -> DumpLoader:
         if (service := self._view.service_named(switch.service)) is None:
             raise NotFound(f"service {switch.service} was removed")
-        content, node = (
-            SnapshotContent(dumped_by=short_name(service.spec)),
-            self._node(switch.node_id),
-        )
+        content = SnapshotContent(dumped_by=short_name(service.spec))
+        node = self._node(switch.node_id)
         return dump_loader(self._view, node, switch.volume, content, self._secrets())
 
     async def test_restore(

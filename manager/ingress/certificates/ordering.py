@@ -121,11 +121,9 @@ class OrderAttempt:
         await self._records.update(CertificateOrder, self._name, **fields)
 
     def _begin(self) -> list[Change]:
-        memory, now, directory = (
-            self._records.memory,
-            self._clock.now(),
-            directory_of(self._spec),
-        )
+        memory = self._records.memory
+        now = self._clock.now()
+        directory = directory_of(self._spec)
         order = memory.keyed(CertificateOrder, self._name)
         if order is None or order.directory != directory:
             order = CertificateOrder(

@@ -293,7 +293,8 @@ class JoiningListener:
             )
 
     async def _roots(self, _request: web.Request) -> web.StreamResponse:
-        roots, subnet = (await self._backend.roots_pem()).decode(), self._backend.mesh_subnet()
+        roots = (await self._backend.roots_pem()).decode()
+        subnet = self._backend.mesh_subnet()
         return _json(Roots(roots=roots, agent_port=self._agent_port, mesh_subnet=subnet))
 
     async def _member(self, request: web.Request) -> web.StreamResponse:

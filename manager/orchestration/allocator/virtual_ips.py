@@ -75,10 +75,8 @@ def _wanted(view: View, service: Service) -> Iterable[tuple[Network, Pools]]:
     ingress = ingress_of(view) if ingress_ports(endpoint_of(service.spec).ports) else None
     if ingress is not None:
         yield from ((ingress, pools) for pools in pools_by_family(ingress))
-    template, plan = (
-        service.spec.task_template,
-        view.keyed(AddressPlan, app_of(service.spec.labels)),
-    )
+    template = service.spec.task_template
+    plan = view.keyed(AddressPlan, app_of(service.spec.labels))
     for target in dict.fromkeys(attachment.target for attachment in template.networks):
         found = view.network(NetworkID(target))
         if found is None or (plan is not None and target in plan.without_virtual_ips):

@@ -85,10 +85,8 @@ def _subtract(left: FreeResources, wanted: Resources) -> None:
     left.memory_bytes -= wanted.memory_bytes
     for resource in wanted.generic_resources:
         if resource.discrete_resource_spec is not None:
-            kind, count = (
-                resource.discrete_resource_spec.kind,
-                resource.discrete_resource_spec.value,
-            )
+            kind = resource.discrete_resource_spec.kind
+            count = resource.discrete_resource_spec.value
             if left.named.get(kind):
                 del left.named[kind][:count]
             else:

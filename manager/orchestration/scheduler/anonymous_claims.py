@@ -80,10 +80,8 @@ def claim_changes(
     `in_use` are the volumes that a task is known to use on the record's node.
     """
     spec, node, hostname = service.spec, record.node_id, record.hostname
-    claims, report = (
-        awaited_volumes(view, service, record),
-        view.keyed(NodeWrittenVolumes, node),
-    )
+    claims = awaited_volumes(view, service, record)
+    report = view.keyed(NodeWrittenVolumes, node)
     for path, name in record.names.items():
         pins = pins_once_written(view, spec, path)
         if (claim := claims.get(name)) is None:

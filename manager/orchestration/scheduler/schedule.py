@@ -143,7 +143,8 @@ class SchedulingPass:
 
     def schedule(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Place the pending tasks of one (service, spec version)."""
-        reserved, others = self._choices.reserved, list[Task]()
+        reserved = self._choices.reserved
+        others = list[Task]()
         for task in tasks:
             if not reserved.has_room_for(task):
                 others.append(task)
@@ -158,7 +159,8 @@ class SchedulingPass:
         service = tasks[0].service_id
         pairs = [(task, kept_predecessor(self._view, task)) for task in tasks]
         assigned = (*self._assigned.get(service, ()), *self._choices.reserved.tasks_of(service))
-        counts, others = ReplicaCounts(self._view, tasks, assigned), list[Task]()
+        counts = ReplicaCounts(self._view, tasks, assigned)
+        others = list[Task]()
         with self._load.without_tasks([old for _, old in pairs if old is not None]):
             for task, old in pairs:
                 if old is not None:
@@ -392,7 +394,8 @@ class SchedulingPass:
     def _rank(self, task: Task, leaving: Mapping[NodeID, int]) -> Callable[[Node], Rank]:
         """Return the sort key of nodes for these tasks; the best node comes first."""
         group = (task.service_id, task.spec_version)
-        load, service = self._load, task.service_id
+        load = self._load
+        service = task.service_id
         app = app_of(task.service_spec.labels) if self._is_planned(task) else ""
         ignored = [other.id for other in self._view.services_of_app(app)] if app else ()
 

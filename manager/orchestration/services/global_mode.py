@@ -84,10 +84,8 @@ def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
 
     An outdated task may not stay, because the updater skips nodes that do not match.
     """
-    wanted, outdated = (
-        [task for task in tasks if task.wanted],
-        OutdatedTasks(make.view, make.service),
-    )
+    wanted = [task for task in tasks if task.wanted]
+    outdated = OutdatedTasks(make.view, make.service)
     return bool(wanted) and all(
         constraint_waivers.may_stay(make.view, task, make.service.spec, node)
         and not outdated.includes(task)

@@ -203,7 +203,8 @@ def _transition(make: TaskMaker, slot: Slot, turns: Turns) -> Group:
 
 def _order(make: TaskMaker, old: Task, cause: Cause) -> Order:
     """Return the order in which a running task is replaced."""
-    view, service = make.view, make.service
+    view = make.view
+    service = make.service
     if cause is Cause.UPDATE:
         if starts_first(view, service, slot_key_of(old)):
             return Order.START_FIRST
@@ -294,7 +295,8 @@ def _stop_with_reason(make: TaskMaker, tasks: Iterable[Task], other: str) -> tup
 
 def fill(make: TaskMaker, key: SlotKey, tasks: Sequence[Task], reason: str) -> list[Group]:
     """Give an empty slot a task, which starts when the slot's last task has stopped."""
-    view, service = make.view, make.service
+    view = make.view
+    service = make.service
     # A request that arrives just after the service fell asleep need not wait for the old task.
     overlaps = may_sleep(view, service) and moves_start_first(service.spec)
     created = make.create(key, make.predecessor(tasks), start_first=overlaps, reason=reason)
@@ -312,7 +314,8 @@ def update_slot(
     `in_turn`: the slot may leave the update to wait for a node. Such slots must not all start
     when that node returns, so the new task is held.
     """
-    view, key = make.view, slot_key_of(tasks[0])
+    view = make.view
+    key = slot_key_of(tasks[0])
     wanted = [task for task in tasks if task.wanted]
     unreported: Sequence[Task] = ()
     if running := [task for task in wanted if task.status.state is TaskState.RUNNING]:
@@ -382,7 +385,8 @@ def _mark(make: TaskMaker, task: Task, reason: str) -> Update:
 
 def _restart(make: TaskMaker, slot: Slot) -> Group:
     """Replace the newest ended task, preferring one that is up to date."""
-    view, ended = make.view, _due_ends(make, slot)
+    view = make.view
+    ended = _due_ends(make, slot)
     if not ended:
         return Group(())
     last = max(ended, key=lambda task: (not make.is_outdated(task), creation_order(task)))
@@ -425,7 +429,8 @@ def _give_up_ended(make: TaskMaker, slot: Slot) -> tuple[Update, ...]:
 
 def _restart_delay(make: TaskMaker, slot: Slot, ended: Task) -> timedelta | None:
     """Return how long the replacement of an ended task waits; None if it gets none."""
-    view, service = make.view, make.service
+    view = make.view
+    service = make.service
     if ended.wanted and is_blamed_on_node(view, ended):
         return _AT_ONCE
     is_way_back = start_error(ended) and is_restoring(view, service)
@@ -463,7 +468,8 @@ def _restart_reason(task: Task) -> str:
 
 def _leaving_tasks(make: TaskMaker, slot: Slot) -> list[Task]:
     """Return the tasks that must leave their nodes or were lost with them, if none can stay."""
-    view, living = make.view, slot.living
+    view = make.view
+    living = slot.living
     if any(why_it_must_leave(view, task) is None for task in living):
         return []
     orphans = (t for t in _due_ends(make, slot) if t.status.state is TaskState.ORPHANED)
@@ -474,8 +480,10 @@ def _move(make: TaskMaker, slot: Slot, leaving: Sequence[Task], turns: Turns) ->
     """Replace a task on another node. A global service's task only stops."""
     view = make.view
     old = max(leaving, key=lambda task: (is_running(view, task), creation_order(task)))
-    cause, why = _cause_of_move(view, old), why_it_must_leave(view, old) or ""
-    order, reason = _order(make, old, cause), f"replaces task {old.id}: {why}"
+    cause = _cause_of_move(view, old)
+    why = why_it_must_leave(view, old) or ""
+    order = _order(make, old, cause)
+    reason = f"replaces task {old.id}: {why}"
     delay = _AT_ONCE if order is Order.STOP_FIRST else _delay_of_move(make, slot, old)
     # A shutdown has little time, so it takes turns only where they prevent downtime. It cannot
     # wait for the turn of a slot that is migrating data.
@@ -557,7 +565,8 @@ def _replace_lost(make: TaskMaker, lost: Task, rest: Slot) -> Group:
     The lost task is not stopped, because its node may return first. The scheduler stops it if
     it gives the successor another node for its local volumes.
     """
-    view, node = make.view, _node_of(make.view, lost)
+    view = make.view
+    node = _node_of(make.view, lost)
     why = why_it_must_leave(view, lost) or ""
     since = (node and node.down_since) or lost.created_at
     tried = [t for t in rest.tasks if t.created_at >= since and not make.is_outdated(t)]

@@ -54,10 +54,8 @@ _KILLED = (137, 143)
 
 def new_migrations(view: View, app: str) -> Iterator[Migration]:
     """Yield an entry for each task that may have begun, and is not in the record yet."""
-    record, known = (
-        view.keyed(FirstStarts, app),
-        {entry.task for entry in stored_migrations(view, app)},
-    )
+    record = view.keyed(FirstStarts, app)
+    known = {entry.task for entry in stored_migrations(view, app)}
     for service in filter(None, map(view.service_named, record.services if record else ())):
         for task in tasks_with_canary(view, service):
             if task.id in known or task.node_id is None:

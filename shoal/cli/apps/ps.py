@@ -113,7 +113,8 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.json:
         print_json(target.services)
         return 0
-    replicas, now = await list_replicas(client, target), SystemClock().now()
+    replicas = await list_replicas(client, target)
+    now = SystemClock().now()
     print_services(target.services)
     for service in target.services:
         if message := _message(service):

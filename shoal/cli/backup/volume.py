@@ -187,7 +187,8 @@ async def _check_room(volume: HostVolume, file_size: int) -> str:
 
     The data is no smaller than its compressed file, but for the overhead of the formats.
     """
-    use, size = await volume.use(), CopySize(least=int(file_size * _LEAST_SHARE_OF_FILE))
+    use = await volume.use()
+    size = CopySize(least=int(file_size * _LEAST_SHARE_OF_FILE))
     ways = "Or choose another node with --node"
     if use.has_files and not use.is_replicated:
         ways += (

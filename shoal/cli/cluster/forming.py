@@ -105,7 +105,8 @@ async def join_cluster(
     A failure removes the host's key, so the next attempt starts with `prepare_host`.
     """
     async with _time_limit(f"{candidate.name} or the manager did not respond", _STEP_SECONDS):
-        node, peer = await swarm_state(client), await _find_peer(manager, candidate)
+        node = await swarm_state(client)
+        peer = await _find_peer(manager, candidate)
         if node.node_id:
             if peer is None or peer.node_id != node.node_id:
                 raise _in_another_cluster(candidate)

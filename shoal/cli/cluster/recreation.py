@@ -203,7 +203,8 @@ class RecreatedApps:
         were_ready, follower = set[str](), Follower(_STATUS)
         progress_at = late_at = 0.0
         while True:
-            status, now = await self._status(follower), follower.waited
+            status = await self._status(follower)
+            now = follower.waited
             late = [service for service in status.services if not service.is_ready]
             if (ready := {s.name for s in status.services if s.is_ready}) - were_ready:
                 were_ready, progress_at = were_ready | ready, now

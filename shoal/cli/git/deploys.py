@@ -36,7 +36,8 @@ async def logs(client: Client, arguments: argparse.Namespace) -> int:
 
 async def sync(client: Client, arguments: argparse.Namespace) -> int:
     """Deploy the newest commit. `--yes` accepts one list of risks, the waiting one if any."""
-    app, branch = await named_app(client, arguments, arguments.app), arguments.branch
+    app = await named_app(client, arguments, arguments.app)
+    branch = arguments.branch
 
     async def deploy(commit: str = "", confirmed: tuple[str, ...] = ()) -> BranchStatus:
         request = SyncRequest(branch=branch, commit=commit, confirmed=confirmed)

@@ -33,7 +33,9 @@ async def connect_clusters(
     shoal: Client, urls: Sequence[str], renamed: Mapping[str, str]
 ) -> AsyncIterator[Clusters]:
     async with AsyncExitStack() as stack:
-        own, engines, managers = (await read(shoal, "/info", _Info)).swarm, {}, []
+        own = (await read(shoal, "/info", _Info)).swarm
+        engines = {}
+        managers = []
         for url in urls:
             client = await _connect(stack, url)
             node = (await read(client, "/info", _Info)).swarm

@@ -47,7 +47,8 @@ class ImageSource(Struct, frozen=True, kw_only=True):
 
 async def find_image(clusters: Clusters, survey: Survey, service: Service) -> ImageSource:
     """Choose where to get a service's image; prefer the Swarm's copy if unpinned."""
-    name, copy = _name_of(service), await _in_swarm(clusters, survey, service)
+    name = _name_of(service)
+    copy = await _in_swarm(clusters, survey, service)
     if copy and not name.digest:
         return copy
     try:

@@ -64,7 +64,8 @@ class Mover(Struct, frozen=True, kw_only=True):
 
     async def create_objects(self, needs: Needs) -> None:
         """Create the node labels, networks, configs and secrets missing in Shoal."""
-        shoal, survey = self.clusters.shoal, await self.clusters.survey()
+        shoal = self.clusters.shoal
+        survey = await self.clusters.survey()
         for node in survey.shoal.nodes.values():
             if labels := new_labels(survey, node):
                 body = replace(node.spec, labels={**node.spec.labels, **labels})
@@ -116,10 +117,8 @@ class Mover(Struct, frozen=True, kw_only=True):
         print(f"Moved {', '.join(one.name for one in pending)}", flush=True)
 
     async def _stop_and_copy(self, survey: Survey, group: Group) -> None:
-        swarm, members = (
-            self.clusters.swarm,
-            [member for member in group.members if not member.is_copied],
-        )
+        swarm = self.clusters.swarm
+        members = [member for member in group.members if not member.is_copied]
         for stopping in members:
             if not is_job(stopping.spec):
                 print(f"Stopping {stopping.name} in the Swarm", flush=True)

@@ -117,7 +117,8 @@ async def wait_until_running(client: Client, members: Sequence[Member], seconds:
         )
 
     async def missing() -> str:
-        by_service, late = await read_tasks(client), []
+        by_service = await read_tasks(client)
+        late = []
         for member in members:
             tasks = by_service.get(ids.get(member.name, ""), [])
             wanted = member.progress.replicas

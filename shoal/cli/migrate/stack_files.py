@@ -138,11 +138,9 @@ class _Writer:
 
     def _portable(self, spec: ServiceSpec) -> ServiceSpec:
         """Replace settings that are specific to this cluster."""
-        container, placement, more = (
-            container_of(spec),
-            placement_of(spec),
-            shoal_labels.aliases(spec.labels),
-        )
+        container = container_of(spec)
+        placement = placement_of(spec)
+        more = shoal_labels.aliases(spec.labels)
         mounts = (
             replace(mount, source=DOCKER_SOCKETS[0])
             if mount.source == DEFAULT_SOCKET

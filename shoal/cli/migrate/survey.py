@@ -97,7 +97,8 @@ class Clusters(Struct, frozen=True, kw_only=True):
     renamed: Mapping[str, str]
 
     async def survey(self) -> Survey:
-        swarm, shoal = await read_inventory(self.swarm), await read_inventory(self.shoal)
+        swarm = await read_inventory(self.swarm)
+        shoal = await read_inventory(self.shoal)
         return Survey(
             swarm=with_job_labels(swarm),
             shoal=shoal,
@@ -133,10 +134,8 @@ def successors(
 ) -> dict[str, Node]:
     """Map Swarm nodes to Shoal nodes by `--node`, name, IP address, or as the only nodes."""
     new = sorted(shoal.nodes.values(), key=lambda node: node.is_ready)
-    by_name, by_address = (
-        {node.name: node for node in new},
-        {node.status.addr: node for node in new} | _by_host_address(shoal, peers),
-    )
+    by_name = {node.name: node for node in new}
+    by_address = {node.status.addr: node for node in new} | _by_host_address(shoal, peers)
     for cluster, known, given in (
         ("the Swarm", {node.name for node in swarm.nodes.values()}, set(renamed)),
         ("Shoal", set(by_name), set(renamed.values())),

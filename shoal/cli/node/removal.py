@@ -53,7 +53,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
     async with remaining_manager(client, nodes) as cluster:
         cluster_id = (await swarm_state(cluster)).cluster.key
-        losses, migrations = await _losses(cluster, nodes), await _migrations(cluster, nodes)
+        losses = await _losses(cluster, nodes)
+        migrations = await _migrations(cluster, nodes)
         if losses or has_terminal():
             await confirm_warnings([*migrations, *losses], "remove", is_confirmed=arguments.yes)
         else:  # as in a drain, these alone do not stop a script

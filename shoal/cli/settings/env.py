@@ -162,7 +162,8 @@ async def _copy(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
-    app, name = await settings_owner(client, arguments), arguments.name
+    app = await settings_owner(client, arguments)
+    name = arguments.name
     known = (await list_settings(client, app)).variables
     variables = [variable for variable in known if name in ("", variable.name)]
     if name and not variables:

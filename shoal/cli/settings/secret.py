@@ -72,7 +72,8 @@ async def _delete(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await settings_owner(client, arguments)
-    secrets, now = (await list_settings(client, app)).secrets, SystemClock().now()
+    secrets = (await list_settings(client, app)).secrets
+    now = SystemClock().now()
     if arguments.json:
         print_json(secrets)
     elif not secrets:

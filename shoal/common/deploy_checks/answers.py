@@ -44,7 +44,8 @@ async def await_answer(
     doubts: list[Probe] = []
     while True:
         async with alongside(*([] if doubts else [note_slow_probes(service.name, display)])):
-            probes, now = await cluster.probe(service), monotonic()
+            probes = await cluster.probe(service)
+            now = monotonic()
         failed, errors = failed_probes(probes), server_errors(probes, expected.urls)
         doubts = [probe for probe in probes if probe.outcome is not ProbeOutcome.ANSWERED]
         last_failure = now if failed or errors else last_failure

@@ -98,10 +98,8 @@ def _healthcheck(check: HealthConfig) -> dict[str, Any]:
 def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
     """Return a service's `deploy` section."""
     template, mode = spec.task_template, mode_of(spec)
-    placement, restart = (
-        template.placement or Placement(),
-        template.restart_policy or RestartPolicy(),
-    )
+    placement = template.placement or Placement()
+    restart = template.restart_policy or RestartPolicy()
     counts = {
         Mode.REPLICATED: replicas_of(spec),
         Mode.REPLICATED_JOB: job_size(spec).completions,
@@ -155,10 +153,8 @@ def _resources(resources: ResourceRequirements) -> dict[str, Any]:
 
 
 def _amounts(amounts: Limit | Resources) -> dict[str, Any]:
-    memory, units = (
-        amounts.memory_bytes,
-        (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10), ("B", 1)),
-    )
+    memory = amounts.memory_bytes
+    units = (("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10), ("B", 1))
     text = next(f"{memory // size}{unit}" for unit, size in units if not memory % size)
     return {"cpus": amounts.nano_cpus / 1e9, "memory": memory > 0 and text}
 

@@ -190,14 +190,10 @@ class _Service:
 
     def _mount(self, mount: Mount) -> object:
         kind, source = mount.type or "bind", mount.source
-        volume, bind = (
-            mount.volume_options or VolumeOptions(),
-            mount.bind_options or BindOptions(),
-        )
-        driver, tmpfs = (
-            volume.driver_config or DriverConfig(),
-            mount.tmpfs_options or TmpfsOptions(),
-        )
+        volume = mount.volume_options or VolumeOptions()
+        bind = mount.bind_options or BindOptions()
+        driver = volume.driver_config or DriverConfig()
+        tmpfs = mount.tmpfs_options or TmpfsOptions()
         if kind == "volume" and source:
             labels = own_labels(volume.labels)
             source = self._declare(

@@ -235,7 +235,8 @@ class CacheMounts:
 
     async def prune(self, rules: PruneRules) -> list[CacheUsage]:
         """Remove caches that no step uses, and return them."""
-        usage, free = await self.usage(), await self.free_bytes()
+        usage = await self.usage()
+        free = await self.free_bytes()
         chosen = caches_to_remove(usage, rules, self._clock.now(), free)
         return [cache for cache in chosen if await self.remove(cache.id)]
 

@@ -17,10 +17,8 @@ def capabilities(
     available = set(known)
     if host.privileged or is_privileged_exec:
         return tuple(name for name in CAPABILITIES if name in available)
-    added, dropped = (
-        _names(host.cap_add or (), "CapAdd"),
-        _names(host.cap_drop or (), "CapDrop"),
-    )
+    added = _names(host.cap_add or (), "CapAdd")
+    dropped = _names(host.cap_drop or (), "CapDrop")
     if "ALL" in added:
         granted = available - dropped
     elif "ALL" in dropped:

@@ -243,8 +243,10 @@ class SourceHandlers:
 
     async def _editor(self, call: Call, *, generated: bool) -> Editor:
         """Return an editor for an app's or service's Compose files."""
-        services, app = await self._services(call), call.parts.get("app", "")
-        today, outer = await self._copy(), app_of(services[0].spec.labels)
+        services = await self._services(call)
+        app = call.parts.get("app", "")
+        today = await self._copy()
+        outer = app_of(services[0].spec.labels)
         if not app and not generated and outer:
             kept, members = app_files(today, self._sealer, outer), today.services_of_app(outer)
             if kept and members and not _is_hidden(kept):
@@ -312,7 +314,8 @@ class SourceHandlers:
         return editor, replace(edit, intent=await self._pinned(intent, editor.services))
 
     async def _preview_spec(self, service: Service, spec: ServiceSpec) -> Preview:
-        today, masks = await self._copy(), await self._masks(app_of(service.spec.labels))
+        today = await self._copy()
+        masks = await self._masks(app_of(service.spec.labels))
         now, ids = self._backend.clock.now(), self._operations.ids
         shown = await asyncio.to_thread(preview, today, service, spec, now, ids, masks)
         if not shown.changes:

@@ -50,7 +50,8 @@ class DomainHandlers:
 
     @handles(shoal_routes.DASHBOARD_DOMAIN_SET)
     async def set_for_dashboard(self, call: Call) -> web.StreamResponse:
-        request, access = await call.body(DashboardDomainRequest), self._backend.access
+        request = await call.body(DashboardDomainRequest)
+        access = self._backend.access
         await self._backend.operations.barrier.wait()
         access.domain.checked(request.domain)
         await require_new_nodes(

@@ -35,7 +35,8 @@ class NewAppHandlers:
 
     @handles(shoal_routes.APP_NEW_PREVIEW)
     async def preview(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(NewApp)
+        app = call.parts["app"]
+        request = await call.body(NewApp)
         project = await self._project(app, request)
         shown = NewAppPreview(
             text=project.text,
@@ -61,7 +62,8 @@ class NewAppHandlers:
     @handles(shoal_routes.APP_NEW)
     async def create(self, call: Call) -> web.StreamResponse:
         """Deploy the app, even if the client leaves."""
-        app, request = call.parts["app"], await call.body(NewApp)
+        app = call.parts["app"]
+        request = await call.body(NewApp)
         project = await self._project(app, request)
         intent = await self._intent(app, project, request)
         self._check_unused(app)  # finding the images took time

@@ -75,7 +75,8 @@ class ChangeHandlers:
 
     @handles(shoal_routes.SERVICE_SET_SECRET)
     async def secret(self, call: Call) -> web.StreamResponse:
-        wanted, services = await call.body(SecretChange), await self._named(call)
+        wanted = await call.body(SecretChange)
+        services = await self._named(call)
         self._changes.mounted_secret(wanted.name, services[0])
         groups, left = self._by_app(services), list[Service]()
         left += groups.pop("", ())

@@ -33,7 +33,8 @@ class SettingsChangeHandlers:
 
     @handles(shoal_routes.VARIABLES_CHANGE)
     async def variables(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(VariablesChange)
+        app = call.parts["app"]
+        request = await call.body(VariablesChange)
         requests = await self._requests(app)
         checked = await requests.of_variables(request)
         audit = partial(requests.audit, "variable", checked)
@@ -43,7 +44,8 @@ class SettingsChangeHandlers:
 
     @handles(shoal_routes.SECRETS_CHANGE)
     async def secrets(self, call: Call) -> web.StreamResponse:
-        app, request = call.parts["app"], await call.body(SecretsChange)
+        app = call.parts["app"]
+        request = await call.body(SecretsChange)
         requests = await self._requests(app)
         checked = await requests.of_secrets(request)
         audit = partial(requests.audit, "secret", checked)

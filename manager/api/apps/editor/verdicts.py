@@ -73,7 +73,8 @@ class VerdictHandlers:
     @handles(shoal_routes.APP_VERIFY)
     async def verify_app(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
-        status, timeout = await self._cluster.app_status(call.parts["app"]), timeout_of(call)
+        status = await self._cluster.app_status(call.parts["app"])
+        timeout = timeout_of(call)
         if not status.services:
             raise NotFound(f"app {status.name} not found")
         summary = f"Deployed {status.name} version {status.version}"

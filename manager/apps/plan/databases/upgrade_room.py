@@ -28,7 +28,8 @@ async def with_upgrade_room(
     queries, notices = NodeQueries(ask, _SECONDS), list[str]()
     for node_id, volume in dict.fromkeys((m.node_id, m.files.source) for m in upgraded):
         target = f"{VOLUME_STATUS.path()}?{urlencode({'name': volume, 'measure': '1'})}"
-        use, node = await queries.read_or_none(node_id, target, VolumeUse), view.node(node_id)
+        use = await queries.read_or_none(node_id, target, VolumeUse)
+        node = view.node(node_id)
         if use is not None and use.size is not None and node is not None:
             size = CopySize(expected=use.size.expected)
             notices.append(

@@ -126,10 +126,8 @@ class _Forecast:
 
     def _port_gaps(self, step: ServiceStep) -> Iterator[str]:
         """A port that no service publishes any more is meant to close."""
-        old, new = (
-            published_ports(step.before.spec) if step.before else set(),
-            published_ports(step.spec),
-        )
+        old = published_ports(step.before.spec) if step.before else set()
+        new = published_ports(step.spec)
         for port in sorted(old - new):
             takers = [
                 short_name(other.spec)

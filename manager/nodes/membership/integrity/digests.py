@@ -76,7 +76,8 @@ async def serving_digests(config: HostConfig, kv: HashedKV) -> AsyncIterator[Non
     origin = Origin(config.state)
 
     async def answer(call: Call) -> web.StreamResponse:
-        wanted, reached = call.number("revision", 0), await current_revision(kv)
+        wanted = call.number("revision", 0)
+        reached = await current_revision(kv)
         if call.text("member") not in {f"{member.id:x}" for member in await kv.member_list()}:
             raise FailedPrecondition("the caller is not a member of this manager's store")
         digest = _BEHIND

@@ -74,7 +74,8 @@ class EtcdWatch:
             await asyncio.sleep(pause)
             if not self._is_out():
                 return
-            process, before = await self._member.process(), pid
+            process = await self._member.process()
+            before = pid
             pid = process.pids.etcd
             has_exited = pid is None or pid != before
             crashes += has_exited and bool(process.etcd_argv)

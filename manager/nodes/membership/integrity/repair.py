@@ -156,10 +156,8 @@ class Repair:
 
     def _set_aside(self, cause: str) -> bool:
         """Keep only the latest damaged copy, so that repairs cannot fill the disk."""
-        data, files = (
-            self._member.data_directory,
-            DamagedFiles(self._config.state, self._config.run),
-        )
+        data = self._member.data_directory
+        files = DamagedFiles(self._config.state, self._config.run)
         files.repaired(data)
         effect = "Shoal replaces it with the other managers' copy, so nothing is lost."
         damage = DamagedFile(data, f"it was this manager's copy of the store. {cause}")

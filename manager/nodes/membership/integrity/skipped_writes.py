@@ -38,7 +38,8 @@ async def use_up_skipped_entries(kv: KV) -> None:
 
 async def _are_skipped(kv: KV, writes: int) -> bool:
     """Whether etcd applies so many writes and answers none. A slow etcd applies them late."""
-    before, answered = await kv.status(), asyncio.Event()
+    before = await kv.status()
+    answered = asyncio.Event()
     if before.leader != before.member:
         return False
 

@@ -36,7 +36,8 @@ def add_decision_arguments(parser: argparse.ArgumentParser, route: Route) -> Non
 
 async def decide(route: Route, client: Client, arguments: argparse.Namespace) -> int:
     """Promote or abort the app's canaries, show the rollout, and return the exit status."""
-    app, promotes = await named_app(client, arguments, arguments.app), route is CANARY_PROMOTE
+    app = await named_app(client, arguments, arguments.app)
+    promotes = route is CANARY_PROMOTE
     await require_canaries(client, app, "shoal promote" if promotes else "shoal abort")
     # With the version, a request that is repeated after a reconnect cannot decide a newer one.
     running = (service.canary for service in (await app_status(client, app)).services)
