@@ -1,11 +1,11 @@
 # One word, one line each. `make setup` once; ./scripts/test is the short tier of tests.
-.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard reference cli-reference site check wheel dist
+.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard preload reference cli-reference site check wheel dist
 BIN := .venv/bin
 
 setup: ; ./scripts/install --dev
 
 # Without the development tools in .venv, these targets fail with a hint.
-format lint types arch unit integration e2e upgrade machine proto dashboard reference cli-reference site: $(BIN)/pytest
+format lint types arch unit integration e2e upgrade machine proto dashboard preload reference cli-reference site: $(BIN)/pytest
 $(BIN)/pytest: ; @echo 'The development tools are not installed in .venv. Run `make setup` first.' >&2; exit 1
 
 format: ; $(BIN)/ruff format . && $(BIN)/ruff check --fix .
@@ -20,6 +20,7 @@ upgrade: ; $(BIN)/pytest -q tests/upgrade
 machine: ; $(BIN)/pytest -q tests/machine --full
 proto: ; ./scripts/proto
 dashboard: ; $(BIN)/python scripts/dashboard_types.py && $(BIN)/python scripts/dashboard_bundle.py format types
+preload: ; $(BIN)/python -m scripts.shared_modules
 reference: ; $(BIN)/python -m scripts.reference
 cli-reference: reference
 site: ; $(BIN)/python scripts/docs_site.py

@@ -24,7 +24,7 @@ from shoal.supervisor.desired_processes import EtcdCommand
 from shoal.supervisor.error_responder import ErrorResponder
 from shoal.supervisor.interim_dns import InterimDns
 from shoal.supervisor.last_error import LastError
-from shoal.supervisor.preload import SHARED_MODULES
+from shoal.supervisor.shared_modules import SHARED_MODULES
 from shoal.supervisor.spawn import execute, fork_program
 from shoal.supervisor.upgrade_detection import LoadedModules, import_error
 

@@ -1,34 +1,24 @@
 """The supervisor preloads exactly the modules that both agent and manager import."""
 
-import json
-import subprocess
-import sys
 from collections.abc import Sequence
 
+from scripts.shared_modules import LOG, PROGRAMS, covering_modules, imported_in_order, is_own
 from shoal.supervisor.processes import Programs
 
-_IMPORT = """
-import importlib, json, sys
-for module in sys.argv[1:]:
-    importlib.import_module(module)
-print(json.dumps(list(sys.modules)))
-"""
+_STALE = "shoal/supervisor/shared_modules.py is stale: run `make preload`"
 
 
 def imported_by(modules: Sequence[str]) -> set[str]:
-    command = [sys.executable, "-c", _IMPORT, *modules]
-    return set(json.loads(subprocess.run(command, check=True, capture_output=True).stdout))
+    return set(imported_in_order(modules))
 
 
 def test_shared_modules_are_those_that_both_programs_import() -> None:
     programs = Programs()
-    agent, manager = imported_by([programs.agent]), imported_by([programs.manager])
-    image = imported_by(programs.shared)
-    lacking, idle = sorted(agent & manager - image), sorted(image - (agent | manager))
-    assert not lacking, (
-        f"SHARED_MODULES in shoal/supervisor/preload.py lacks {', '.join(lacking)}"
-    )
-    assert not idle, (
-        f"SHARED_MODULES in shoal/supervisor/preload.py brings what nobody needs: "
-        f"{', '.join(idle)}"
-    )
+    assert (programs.agent, programs.manager) == PROGRAMS
+    agent, manager = (imported_in_order([LOG, program]) for program in PROGRAMS)
+    preloaded = imported_by([LOG, *programs.shared])
+    assert not set(agent).intersection(manager) - preloaded, _STALE
+    assert not preloaded.difference(agent, manager), _STALE
+    # Which modules of the standard library the list needs depends on the version of Python.
+    fresh = covering_modules(agent, manager)
+    assert list(filter(is_own, programs.shared)) == list(filter(is_own, fresh)), _STALE

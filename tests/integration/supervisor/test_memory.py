@@ -7,7 +7,8 @@ _GIVE_BACK = """
 import sys
 from pathlib import Path
 from shoal.common.linux.process_memory import StartupMemory
-from shoal.supervisor.preload import SHARED_MODULES, preload
+from shoal.supervisor.preload import preload
+from shoal.supervisor.shared_modules import SHARED_MODULES
 def held():
     lines = Path("/proc/self/smaps_rollup").read_text().splitlines()
     sizes = {line.split()[0]: int(line.split()[1]) for line in lines[1:]}
