@@ -3,6 +3,23 @@
 import errno
 import struct
 
+from agent.network.netlink.attribute_types import (
+    FRA_PRIORITY,
+    FRA_SRC,
+    IFA_ADDRESS,
+    IFA_BROADCAST,
+    IFA_CACHEINFO,
+    IFA_LOCAL,
+    NDA_DST,
+    NDA_LLADDR,
+    RTA_DST,
+    RTA_GATEWAY,
+    RTA_METRICS,
+    RTA_OIF,
+    RTA_PREFSRC,
+    RTA_PRIORITY,
+    RTAX_MTU,
+)
 from agent.network.netlink.channel import CREATE, REPLACE, Request, attribute, nested, u32
 from agent.network.netlink.rtnetlink_format import (
     ADDRESS,
@@ -12,6 +29,7 @@ from agent.network.netlink.rtnetlink_format import (
     DELADDR,
     DELNEIGH,
     DELROUTE,
+    LOCAL_TABLE,
     MAIN_TABLE,
     MASTER,
     NEIGHBOUR,
@@ -28,10 +46,18 @@ from agent.network.netlink.rtnetlink_format import (
     packed_address,
 )
 
-_PROTOCOL_STATIC, _UNIVERSE, _UNICAST, _ONLINK = 4, 0, 1, 4
-_NO_DETECTION = 0x2
-_LOCAL_TABLE, _HOST_SCOPE, _LOCAL = 255, 254, 2
-_REPLY_TABLE, _TO_TABLE, _BEFORE_MAIN = 229, 1, 32765
+_PROTOCOL_STATIC = 4  # RTPROT_STATIC
+_UNIVERSE = 0  # RT_SCOPE_UNIVERSE
+_HOST_SCOPE = 254  # RT_SCOPE_HOST
+_UNICAST = 1  # RTN_UNICAST
+_LOCAL = 2  # RTN_LOCAL
+_ONLINK = 4  # RTNH_F_ONLINK
+_NO_DETECTION = 0x2  # IFA_F_NODAD
+_TO_TABLE = 1  # FR_ACT_TO_TBL
+
+_REPLY_TABLE = 229
+_BEFORE_MAIN = 32765
+"""The priority of a rule that comes just before the rule of the main table."""
 _REPLY_METRIC = 2048
 """A kernel without policy routing has one table, whose default route must stay first."""
 _FOREVER = 0xFFFFFFFF
@@ -46,20 +72,20 @@ def new_address(index: int, address: str, *, deprecated: bool = False) -> Reques
     family, packed, length = _subnet(address)
     flags = _NO_DETECTION if family == AF_INET6 else 0
     body = ADDRESS.pack(family, length, flags, 0, index)
-    body += attribute(2, packed) + attribute(1, packed)
+    body += attribute(IFA_LOCAL, packed) + attribute(IFA_ADDRESS, packed)
     if family == AF_INET:
         hosts = (1 << (32 - length)) - 1
         broadcast = (int.from_bytes(packed, "big") | hosts).to_bytes(4, "big")
-        body += attribute(4, broadcast)
+        body += attribute(IFA_BROADCAST, broadcast)
     if deprecated:
-        body += attribute(6, struct.pack("=4I", 0, _FOREVER, 0, 0))
+        body += attribute(IFA_CACHEINFO, struct.pack("=4I", 0, _FOREVER, 0, 0))
     return Request(f"add address {address}", NEWADDR, CREATE | REPLACE, body)
 
 
 def delete_address(index: int, address: str) -> Request:
     """Remove an address if it exists."""
     family, packed, length = _subnet(address)
-    body = ADDRESS.pack(family, length, 0, 0, index) + attribute(2, packed)
+    body = ADDRESS.pack(family, length, 0, 0, index) + attribute(IFA_LOCAL, packed)
     return Request(
         f"delete address {address}", DELADDR, 0, body, (errno.EADDRNOTAVAIL, errno.ENODEV)
     )
@@ -68,11 +94,11 @@ def delete_address(index: int, address: str) -> Request:
 def default_route(index: int, gateway: str, mtu: int = 0) -> Request:
     """Set a container's default route; gateway 0.0.0.0 or :: means directly over the link."""
     family, packed = packed_address(gateway)
-    body = _route(family, 0) + u32(4, index)
+    body = _route(family, 0) + u32(RTA_OIF, index)
     if any(packed):
-        body += attribute(5, packed)
+        body += attribute(RTA_GATEWAY, packed)
     if mtu:
-        body += nested(8, u32(2, mtu))
+        body += nested(RTA_METRICS, u32(RTAX_MTU, mtu))
     return Request(f"add default route by {gateway}", NEWROUTE, CREATE | REPLACE, body)
 
 
@@ -83,9 +109,13 @@ def reply_route(index: int, gateway: str, source: str) -> tuple[Request, Request
     """
     family, packed = packed_address(source)
     route = ROUTE.pack(family, 0, 0, 0, _REPLY_TABLE, _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, 0)
-    route += u32(4, index) + attribute(5, packed_address(gateway)[1]) + u32(6, _REPLY_METRIC)
+    route += (
+        u32(RTA_OIF, index)
+        + attribute(RTA_GATEWAY, packed_address(gateway)[1])
+        + u32(RTA_PRIORITY, _REPLY_METRIC)
+    )
     rule = ROUTE.pack(family, 0, len(packed) * 8, 0, _REPLY_TABLE, 0, 0, _TO_TABLE, 0)
-    rule += attribute(2, packed) + u32(6, _BEFORE_MAIN)
+    rule += attribute(FRA_SRC, packed) + u32(FRA_PRIORITY, _BEFORE_MAIN)
     harmless = (errno.EEXIST, errno.EOPNOTSUPP, errno.EAFNOSUPPORT)
     return (
         Request(f"add route for replies by {gateway}", NEWROUTE, CREATE | REPLACE, route),
@@ -96,30 +126,36 @@ def reply_route(index: int, gateway: str, source: str) -> tuple[Request, Request
 def new_route(index: int, subnet: str, via: str, source: str) -> Request:
     """Add a route through a gateway, which may be outside of the link's own subnets."""
     family, packed, length = _subnet(subnet)
-    body = _route(family, length, _ONLINK) + attribute(1, packed) + u32(4, index)
-    body += attribute(5, packed_address(via)[1]) + attribute(7, packed_address(source)[1])
+    body = _route(family, length, _ONLINK) + attribute(RTA_DST, packed) + u32(RTA_OIF, index)
+    body += attribute(RTA_GATEWAY, packed_address(via)[1]) + attribute(
+        RTA_PREFSRC, packed_address(source)[1]
+    )
     return Request(f"add route to {subnet}", NEWROUTE, CREATE | REPLACE, body)
 
 
 def new_link_route(index: int, subnet: str) -> Request:
     """Add a route to a subnet directly over a link, without a gateway."""
     family, packed, length = _subnet(subnet)
-    body = _route(family, length) + attribute(1, packed) + u32(4, index)
+    body = _route(family, length) + attribute(RTA_DST, packed) + u32(RTA_OIF, index)
     return Request(f"add route to {subnet}", NEWROUTE, CREATE | REPLACE, body)
 
 
 def new_local_route(index: int, address: str) -> Request:
     """Accept packets and answer ARP for an IPv4 address that no interface lists."""
     family, packed = packed_address(address)
-    kind = (_LOCAL_TABLE, _PROTOCOL_STATIC, _HOST_SCOPE, _LOCAL)
-    body = ROUTE.pack(family, 32, 0, 0, *kind, 0) + attribute(1, packed) + u32(4, index)
+    kind = (LOCAL_TABLE, _PROTOCOL_STATIC, _HOST_SCOPE, _LOCAL)
+    body = (
+        ROUTE.pack(family, 32, 0, 0, *kind, 0)
+        + attribute(RTA_DST, packed)
+        + u32(RTA_OIF, index)
+    )
     return Request(f"add local route to {address}", NEWROUTE, CREATE | REPLACE, body)
 
 
 def delete_route(index: int, subnet: str) -> Request:
     """Remove the route to a subnet over this link if it exists."""
     family, packed, length = _subnet(subnet)
-    body = _route(family, length) + attribute(1, packed) + u32(4, index)
+    body = _route(family, length) + attribute(RTA_DST, packed) + u32(RTA_OIF, index)
     return Request(f"delete route to {subnet}", DELROUTE, 0, body, (errno.ESRCH, errno.ENODEV))
 
 
@@ -138,21 +174,21 @@ def delete_unreachable_route(subnet: str, metric: int) -> Request:
 def _unreachable(subnet: str, metric: int) -> bytes:
     family, packed, length = _subnet(subnet)
     header = _route(family, length, kind=UNREACHABLE)
-    return header + attribute(1, packed) + u32(6, metric)
+    return header + attribute(RTA_DST, packed) + u32(RTA_PRIORITY, metric)
 
 
 def new_neighbour(index: int, address: str, mac: str) -> Request:
     """Add a permanent neighbour entry, so that the kernel sends no ARP or NDP request."""
     family, packed = packed_address(address)
     body = NEIGHBOUR.pack(family, index, PERMANENT, 0, 0)
-    body += attribute(1, packed) + attribute(2, mac_bytes(mac))
+    body += attribute(NDA_DST, packed) + attribute(NDA_LLADDR, mac_bytes(mac))
     return Request(f"add neighbour {address}", NEWNEIGH, CREATE | REPLACE, body)
 
 
 def delete_neighbour(index: int, address: str) -> Request:
     """Remove a neighbour entry if it exists."""
     family, packed = packed_address(address)
-    body = NEIGHBOUR.pack(family, index, 0, 0, 0) + attribute(1, packed)
+    body = NEIGHBOUR.pack(family, index, 0, 0, 0) + attribute(NDA_DST, packed)
     return Request(
         f"delete neighbour {address}", DELNEIGH, 0, body, (errno.ENOENT, errno.ENODEV)
     )
@@ -161,9 +197,11 @@ def delete_neighbour(index: int, address: str) -> Request:
 def new_forwarding(index: int, mac: str, underlay: str) -> Request:
     """Add a forwarding entry to the host `underlay`, or if "" to the bridge port."""
     state, flags = (PERMANENT, SELF) if underlay else (STATIC, MASTER)
-    body = NEIGHBOUR.pack(AF_BRIDGE, index, state, flags, 0) + attribute(2, mac_bytes(mac))
+    body = NEIGHBOUR.pack(AF_BRIDGE, index, state, flags, 0) + attribute(
+        NDA_LLADDR, mac_bytes(mac)
+    )
     if underlay:
-        body += attribute(1, packed_address(underlay)[1])
+        body += attribute(NDA_DST, packed_address(underlay)[1])
     return Request(
         f"forward {mac} to {underlay or 'the port'}", NEWNEIGH, CREATE | REPLACE, body
     )
@@ -172,7 +210,7 @@ def new_forwarding(index: int, mac: str, underlay: str) -> Request:
 def delete_forwarding(index: int, mac: str, underlay: str) -> Request:
     """Remove a forwarding entry if it exists."""
     flags = SELF if underlay else MASTER
-    body = NEIGHBOUR.pack(AF_BRIDGE, index, 0, flags, 0) + attribute(2, mac_bytes(mac))
+    body = NEIGHBOUR.pack(AF_BRIDGE, index, 0, flags, 0) + attribute(NDA_LLADDR, mac_bytes(mac))
     return Request(f"forget {mac}", DELNEIGH, 0, body, (errno.ENOENT, errno.ENODEV))
 
 

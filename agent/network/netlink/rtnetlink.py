@@ -11,6 +11,38 @@ from collections.abc import Mapping
 import msgspec
 
 from agent.network.link_plan import PortFlags
+from agent.network.netlink.attribute_types import (
+    IFA_ADDRESS,
+    IFA_LOCAL,
+    IFLA_ADDRESS,
+    IFLA_BR_NF_CALL_IPTABLES,
+    IFLA_BRPORT_ISOLATED,
+    IFLA_BRPORT_LEARNING,
+    IFLA_BRPORT_MODE,
+    IFLA_BRPORT_UNICAST_FLOOD,
+    IFLA_EXT_MASK,
+    IFLA_IFALIAS,
+    IFLA_IFNAME,
+    IFLA_INFO_DATA,
+    IFLA_INFO_KIND,
+    IFLA_INFO_SLAVE_DATA,
+    IFLA_INFO_SLAVE_KIND,
+    IFLA_LINKINFO,
+    IFLA_MASTER,
+    IFLA_MTU,
+    IFLA_VXLAN_ID,
+    IFLA_VXLAN_LOCAL,
+    IFLA_VXLAN_PORT,
+    IFLA_VXLAN_PROXY,
+    NDA_DST,
+    NDA_IFINDEX,
+    NDA_LLADDR,
+    RTA_DST,
+    RTA_GATEWAY,
+    RTA_OIF,
+    RTA_PREFSRC,
+    RTA_PRIORITY,
+)
 from agent.network.netlink.channel import Message, attributes, text, u32
 from agent.network.netlink.rtnetlink_format import (
     ADDRESS,
@@ -98,20 +130,22 @@ class FoundForwarding(msgspec.Struct, frozen=True, kw_only=True):
     underlay: str
 
 
-LINKS = (GETLINK, LINK.pack(0, 0, 0, 0, 0) + u32(29, _SKIP_STATISTICS))
+LINKS = (GETLINK, LINK.pack(0, 0, 0, 0, 0) + u32(IFLA_EXT_MASK, _SKIP_STATISTICS))
 ADDRESSES = (GETADDR, ADDRESS.pack(0, 0, 0, 0, 0))
 ROUTES = tuple((GETROUTE, ROUTE.pack(family, *[0] * 8)) for family in _FAMILIES)
 
 
 def link_named(name: str) -> tuple[int, bytes]:
     """Return the query for one link."""
-    return GETLINK, LINK.pack(0, 0, 0, 0, 0) + text(3, name) + u32(29, _SKIP_STATISTICS)
+    return GETLINK, LINK.pack(0, 0, 0, 0, 0) + text(IFLA_IFNAME, name) + u32(
+        IFLA_EXT_MASK, _SKIP_STATISTICS
+    )
 
 
 def routes_over(index: int) -> list[tuple[int, bytes]]:
     """Return the queries for the routes over a link."""
     return [
-        (GETROUTE, ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0) + u32(4, index))
+        (GETROUTE, ROUTE.pack(family, 0, 0, 0, 0, 0, 0, 0, 0) + u32(RTA_OIF, index))
         for family in _FAMILIES
     ]
 
@@ -119,7 +153,8 @@ def routes_over(index: int) -> list[tuple[int, bytes]]:
 def neighbours_of(index: int) -> list[tuple[int, bytes]]:
     """Return the queries for the neighbour entries of a link."""
     return [
-        (GETNEIGH, NEIGHBOUR.pack(family, 0, 0, 0, 0) + u32(8, index)) for family in _FAMILIES
+        (GETNEIGH, NEIGHBOUR.pack(family, 0, 0, 0, 0) + u32(NDA_IFINDEX, index))
+        for family in _FAMILIES
     ]
 
 
@@ -132,47 +167,51 @@ def parse_link(message: Message) -> Link:
     """Read a link from a dump or an event."""
     _, _, index, flags, _ = LINK.unpack_from(message.body)
     found = attributes(message.body, LINK.size)
-    about = attributes(found.get(18, b""), 0)
-    kind = about.get(1, b"").rstrip(b"\0").decode()
-    port = attributes(about.get(5, b""), 0) if about.get(4, b"") == b"bridge\0" else {}
-    data = attributes(about.get(2, b""), 0) if kind in ("vxlan", "bridge") else {}
+    about = attributes(found.get(IFLA_LINKINFO, b""), 0)
+    kind = about.get(IFLA_INFO_KIND, b"").rstrip(b"\0").decode()
+    port = (
+        attributes(about.get(IFLA_INFO_SLAVE_DATA, b""), 0)
+        if about.get(IFLA_INFO_SLAVE_KIND, b"") == b"bridge\0"
+        else {}
+    )
+    data = attributes(about.get(IFLA_INFO_DATA, b""), 0) if kind in ("vxlan", "bridge") else {}
     vxlan = data if kind == "vxlan" else {}
     return Link(
         index=index,
         name=_name_of_link(found),
         kind=kind,
         up=bool(flags & UP),
-        mtu=_number(found.get(4)),
-        mac=found.get(1, b"").hex(":"),
-        master=_number(found.get(10)),
-        alias=found.get(20, b"").rstrip(b"\0").decode(errors="replace"),
+        mtu=_number(found.get(IFLA_MTU)),
+        mac=found.get(IFLA_ADDRESS, b"").hex(":"),
+        master=_number(found.get(IFLA_MASTER)),
+        alias=found.get(IFLA_IFALIAS, b"").rstrip(b"\0").decode(errors="replace"),
         flags=PortFlags(
-            hairpin=port.get(4) == b"\1",
-            learning=port.get(8, b"\1") == b"\1",
-            flood=port.get(9, b"\1") == b"\1",
-            isolated=port.get(33) == b"\1",
+            hairpin=port.get(IFLA_BRPORT_MODE) == b"\1",
+            learning=port.get(IFLA_BRPORT_LEARNING, b"\1") == b"\1",
+            flood=port.get(IFLA_BRPORT_UNICAST_FLOOD, b"\1") == b"\1",
+            isolated=port.get(IFLA_BRPORT_ISOLATED) == b"\1",
         ),
-        filtered=kind == "bridge" and data.get(36) == b"\1",
-        vni=_number(vxlan.get(1)),
-        port=int.from_bytes(vxlan.get(15, b""), "big"),
-        local=socket.inet_ntoa(vxlan[4]) if 4 in vxlan else "",
-        proxy=vxlan.get(11) == b"\1",
+        filtered=kind == "bridge" and data.get(IFLA_BR_NF_CALL_IPTABLES) == b"\1",
+        vni=_number(vxlan.get(IFLA_VXLAN_ID)),
+        port=int.from_bytes(vxlan.get(IFLA_VXLAN_PORT, b""), "big"),
+        local=socket.inet_ntoa(vxlan[IFLA_VXLAN_LOCAL]) if IFLA_VXLAN_LOCAL in vxlan else "",
+        proxy=vxlan.get(IFLA_VXLAN_PROXY) == b"\1",
     )
 
 
 def link_name(message: Message) -> str:
     """Read only the name of a link, which is the first of about 70 attributes."""
-    return _name_of_link(attributes(message.body, LINK.size, until=3))
+    return _name_of_link(attributes(message.body, LINK.size, until=IFLA_IFNAME))
 
 
 def _name_of_link(found: Mapping[int, bytes]) -> str:
-    return found.get(3, b"").rstrip(b"\0").decode()
+    return found.get(IFLA_IFNAME, b"").rstrip(b"\0").decode()
 
 
 def parse_address(message: Message) -> Address:
     _, length, _, _, index = ADDRESS.unpack_from(message.body)
     found = attributes(message.body, ADDRESS.size)
-    local = found.get(2) or found.get(1)
+    local = found.get(IFA_LOCAL) or found.get(IFA_ADDRESS)
     return Address(index=index, address=f"{_inet(local)}/{length}")
 
 
@@ -180,13 +219,13 @@ def parse_route(message: Message) -> FoundRoute | None:
     """Read a route; None unless it is in the main table and has a gateway."""
     _, length, _, _, table, _, _, _, _ = ROUTE.unpack_from(message.body)
     found = attributes(message.body, ROUTE.size)
-    if table != MAIN_TABLE or 1 not in found or 5 not in found:
+    if table != MAIN_TABLE or RTA_DST not in found or RTA_GATEWAY not in found:
         return None
     return FoundRoute(
-        index=_number(found.get(4)),
-        subnet=f"{_inet(found.get(1))}/{length}",
-        via=_inet(found.get(5)),
-        source=_inet(found.get(7)),
+        index=_number(found.get(RTA_OIF)),
+        subnet=f"{_inet(found.get(RTA_DST))}/{length}",
+        via=_inet(found.get(RTA_GATEWAY)),
+        source=_inet(found.get(RTA_PREFSRC)),
     )
 
 
@@ -198,26 +237,28 @@ def parse_destination(message: Message) -> tuple[int, str]:
     """
     _, length, _, _, table, _, _, _, _ = ROUTE.unpack_from(message.body)
     found = attributes(message.body, ROUTE.size)
-    subnet = f"{_inet(found[1])}/{length}" if table != LOCAL_TABLE and 1 in found else ""
-    return _number(found.get(4)), subnet
+    subnet = (
+        f"{_inet(found[RTA_DST])}/{length}" if table != LOCAL_TABLE and RTA_DST in found else ""
+    )
+    return _number(found.get(RTA_OIF)), subnet
 
 
 def parse_unreachable_route(message: Message) -> tuple[str, int] | None:
     """Read subnet and metric of an `unreachable` route; None for others."""
     _, length, _, _, table, _, _, kind, _ = ROUTE.unpack_from(message.body)
     found = attributes(message.body, ROUTE.size)
-    if (table, kind) != (MAIN_TABLE, UNREACHABLE) or 1 not in found:
+    if (table, kind) != (MAIN_TABLE, UNREACHABLE) or RTA_DST not in found:
         return None
-    return f"{_inet(found[1])}/{length}", _number(found.get(6))
+    return f"{_inet(found[RTA_DST])}/{length}", _number(found.get(RTA_PRIORITY))
 
 
 def parse_host_route(message: Message) -> tuple[int, str] | None:
     """Read link and address of a route to one IPv4 address without gateway; None for others."""
     _, length, _, _, table, _, _, _, _ = ROUTE.unpack_from(message.body)
     found = attributes(message.body, ROUTE.size)
-    if table != MAIN_TABLE or length != 32 or 5 in found:
+    if table != MAIN_TABLE or length != 32 or RTA_GATEWAY in found:
         return None
-    return _number(found.get(4)), _inet(found.get(1))
+    return _number(found.get(RTA_OIF)), _inet(found.get(RTA_DST))
 
 
 def parse_neighbour(message: Message) -> FoundNeighbour | None:
@@ -227,7 +268,7 @@ def parse_neighbour(message: Message) -> FoundNeighbour | None:
         return None
     found = attributes(message.body, NEIGHBOUR.size)
     return FoundNeighbour(
-        index=index, address=_inet(found.get(1)), mac=found.get(2, b"").hex(":")
+        index=index, address=_inet(found.get(NDA_DST)), mac=found.get(NDA_LLADDR, b"").hex(":")
     )
 
 
@@ -235,9 +276,9 @@ def parse_forwarding(message: Message) -> FoundForwarding | None:
     """Read a static forwarding entry; None for learned ones and for the port's own address."""
     _, index, state, flags, _ = NEIGHBOUR.unpack_from(message.body)
     found = attributes(message.body, NEIGHBOUR.size)
-    mac = found.get(2, b"").hex(":")
-    if flags & SELF and 1 in found:
-        return FoundForwarding(index=index, mac=mac, underlay=_inet(found[1]))
+    mac = found.get(NDA_LLADDR, b"").hex(":")
+    if flags & SELF and NDA_DST in found:
+        return FoundForwarding(index=index, mac=mac, underlay=_inet(found[NDA_DST]))
     if not flags & SELF and state & STATIC:
         return FoundForwarding(index=index, mac=mac, underlay="")
     return None
@@ -257,7 +298,7 @@ def disables_forwarding(message: Message) -> bool:
 
 def route_index(message: Message) -> int:
     """Return the link that a route event is about; 0 if the route has several or none."""
-    return _number(attributes(message.body, ROUTE.size).get(4))
+    return _number(attributes(message.body, ROUTE.size).get(RTA_OIF))
 
 
 def _number(value: bytes | None) -> int:
