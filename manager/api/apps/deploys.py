@@ -268,8 +268,13 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_PLAN_REMOVAL)
     async def plan_removal(self, call: Call) -> web.StreamResponse:
-        await self._backend.read(call)
-        return call.json(await self._remover(call).plan())
+        await import_in_thread("manager.apps.plan.container_data")
+        from manager.apps.plan.container_data import removal_warnings
+
+        view, ask = (await self._backend.read(call)).memory, self._backend.ask_agent
+        plan = await self._remover(call).plan()
+        lost = () if plan.is_review else await removal_warnings(view, call.parts["app"], ask)
+        return call.json(replace(plan, warnings=(*plan.warnings, *lost)))
 
     @handles(shoal_routes.APP_REMOVAL_WAIT)
     async def removal_wait(self, call: Call) -> web.StreamResponse:

@@ -41,6 +41,17 @@ async def restart_risks(
     return (*stop_risks(view, ending), *lost)
 
 
+async def removal_warnings(view: View, app: str, ask: AskAgent) -> tuple[str, ...]:
+    """Return a warning for each service whose data is deleted with its containers."""
+    specs: dict[str, ServiceSpec] = {s.id: s.spec for s in view.services_of_app(app)}
+    found = await _data_at_risk(view, specs, ask)
+    return tuple(
+        sorted(
+            _risk(specs[key], _deletion(specs[key], own)).message for key, own in found.items()
+        )
+    )
+
+
 async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> DeployPlan:
     """Add a warning for each service whose containers the plan replaces with data in them.
 
@@ -88,6 +99,13 @@ def _replacement(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
         f"its container has {rule.described(found)} outside its volumes, and a new container"
         f" starts without those files. `shoal status {app_of(spec.labels)}` shows how to copy"
         " them into a volume"
+    )
+
+
+def _deletion(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
+    return (
+        f"its container has {rule.described(found)} outside its volumes, and those files are"
+        f" deleted with it. `shoal status {app_of(spec.labels)}` shows how to copy them"
     )
 
 

@@ -1,8 +1,10 @@
 """Commands that end containers first ask the nodes for data outside volumes."""
 
 import asyncio
+from types import SimpleNamespace
 from urllib.parse import parse_qs
 
+from manager.api.apps.deploys import AppHandlers
 from manager.apps.commands.deployer import Deployer
 from manager.apps.plan.container_data import restart_risks
 from manager.store.codec import encode
@@ -79,3 +81,19 @@ async def test_restart_goes_on_without_a_node_that_is_old_hangs_or_fails(
 
     assert await restart_risks(shop.memory, services, hang) == ()
     assert await restart_risks(shop.memory, services, shop.answer) == ()
+
+
+@simulated
+async def test_plan_of_an_apps_removal_warns_of_data_outside_volumes(shop: AppCluster) -> None:
+    await report_abilities(shop.manager, OWN_CAPABILITIES)
+    await shop.deploy(project(web="old"))
+    shop.manager.outside.ask_agent = Nodes(shop).answer
+    call = SimpleNamespace(
+        parts={"app": APP},
+        flag=lambda _: False,
+        json=lambda value: value,
+        request=SimpleNamespace(headers={}),
+    )
+    (warning,) = (await AppHandlers(shop.manager.backend).plan_removal(call)).warnings
+    assert warning.startswith(NAMED)
+    assert "those files are deleted with it" in warning
