@@ -10,12 +10,12 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.cluster_restore.node_records import States
-from manager.backup.cluster_restore.volumes import lost_disk
 from manager.backup.volumes.coverage import is_anonymous_excluded
 from manager.orchestration.scheduler.anonymous_claims import is_unpinned, new_claim
 from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
 from manager.orchestration.scheduler.outdated_copies import recording, records_of
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from manager.state.keyed_changes import insert
 from manager.state.view import View, adopted_volumes
 from shoal.model.changes import Change, Delete, Update

@@ -4,8 +4,8 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from manager.backup.cluster_restore import anonymous_volumes
 from manager.backup.cluster_restore.node_records import States
-from manager.backup.cluster_restore.volumes import lost_disk
 from manager.backup.images.status import needed_images, owners_of, stored_digests, without_copy
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state import pauses
 from manager.state.view import View, has_mesh, is_returning

@@ -11,6 +11,7 @@ from manager.orchestration.scheduler.outdated_copies import (
     outdated_copies,
     recording,
 )
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from manager.state.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import NodeID
@@ -107,8 +108,3 @@ def _plain_claims(view: View) -> list[VolumeClaim]:
     """Return the claims of plain volumes; those of a replicated volume follow its record."""
     claims = view.all_keyed(VolumeClaim)
     return [claim for claim in claims if view.keyed(ReplicatedVolume, claim.volume) is None]
-
-
-def lost_disk(node: NodeID) -> NodeID:
-    """Return a fake node ID for claims whose disk is lost; it counts as removed."""
-    return NodeID(f"{node}-lost")

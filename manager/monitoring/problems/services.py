@@ -17,6 +17,7 @@ from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.restarts.unhealthy_members import is_member, why_kept
 from manager.orchestration.scheduler.movable import has_other_node
+from manager.orchestration.scheduler.volume_nodes import is_lost_disk_of_member
 from manager.orchestration.tasks.readiness import NO_NODE, PAUSED, trouble_of, update_state
 from manager.state.lifecycle.failed_jobs import repeat_notice
 from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
@@ -30,6 +31,7 @@ from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.defaults import endpoint_of, ingress_ports, is_job, is_periodic, job_schedule
 from shoal.model.objects import Task
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.locations import VolumeClaim
 
 ROLLBACK_SHOWN = timedelta(days=1)
 _SHARED = {ProblemKind.IMAGE_MISSING: "image", ProblemKind.REGISTRY_LOGIN: "registry"}
@@ -193,7 +195,7 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
         view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now
     )
     if recovery.services:
-        reason = sentences("Its node is down or was removed", *recovery.sentences)
+        reason = sentences(_why_volume_is_lost(view, first.name), *recovery.sentences)
         last_resort = (action for action in actions if action.label == START_EMPTY)
         actions = (*recovery.actions, *last_resort) if recovery.actions else actions
     return Problem(
@@ -210,6 +212,13 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
         logs=facts.outputs.get(task.id, _NO_OUTPUT).logs if task else (),
         actions=actions,
     )
+
+
+def _why_volume_is_lost(view: View, service: str) -> str:
+    claims = view.all_keyed(VolumeClaim, service)
+    if any(is_lost_disk_of_member(view, claim.node_id) for claim in claims):
+        return "Its volume is missing on its node"
+    return "Its node is down or was removed"
 
 
 def _outlook_of_unhealthy(view: View, task: Task, now: datetime) -> str:

@@ -15,6 +15,7 @@ from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.spread import label_readers
 from manager.orchestration.scheduler.volume_holds import why_held
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
+from manager.orchestration.scheduler.volume_nodes import is_lost_disk_of_member
 from manager.state.node_fit.filters import Demand, Filter, ready, subnet
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
@@ -105,7 +106,8 @@ class NodeChoices:
     ) -> StoredCause | None:
         node = self._view.node(host)
         if node is None:
-            return Why.OTHER("node was removed")
+            is_member = is_lost_disk_of_member(self._view, host)
+            return Why.OTHER("the volume is missing there" if is_member else "node was removed")
         return refusal(demand, node, self.load, filters)
 
 

@@ -6,6 +6,20 @@ from shoal.model.objects import Node
 from shoal.model.replication.reports import NodeReplication, ReplicationReport
 from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
 
+_LOST = "-lost"
+
+
+def lost_disk(node: NodeID) -> NodeID:
+    """Return a fake node ID for claims whose disk is lost; it counts as removed."""
+    return NodeID(f"{node}{_LOST}")
+
+
+def is_lost_disk_of_member(view: View, claimed: NodeID) -> bool:
+    """Whether a claim's node is still in the cluster, and only lacks the volume."""
+    return (
+        claimed.endswith(_LOST) and view.node(NodeID(claimed.removesuffix(_LOST))) is not None
+    )
+
 
 def details_of(view: View, node: NodeID) -> VolumeDetails | None:
     """Return a node's volume details, if it reports any."""

@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from manager.backup.cluster.status import overdue
 from manager.backup.cluster_restore.report import notes
-from manager.backup.cluster_restore.volumes import lost_disk
 from manager.backup.images.second_tries import second_tries
 from manager.backup.images.status import needed_images, without_copy
 from manager.backup.storage.image_repository import notes_in_use
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.backups.image_backups import ImageBackup

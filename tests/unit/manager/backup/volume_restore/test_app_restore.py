@@ -6,8 +6,10 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.rollout.service_stops import starting, stopping
 from manager.backup.cluster_restore.anonymous_volumes import claim_missing
 from manager.backup.volumes.status import backup_status
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.volume_backups import BackupSource, RestoreRequest
@@ -17,7 +19,12 @@ from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
+from shoal.model.volumes.locations import (
+    AnonymousVolumes,
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+)
 from tests.simulation.virtual_time import virtual_test
 from tests.unit.manager.backup.backed_up_apps import (
     CREDENTIALS,
@@ -413,3 +420,22 @@ async def test_card_of_lost_node_offers_the_newer_of_backup_and_moved_copy(apps)
         assert commands[1].startswith(command)
         assert commands[2].startswith("shoal node add")
         await apps.manager.write(*map(Delete, apps.memory.all_keyed(OutdatedCopy)))
+
+
+@simulated
+async def test_card_of_a_volume_that_is_missing_on_a_ready_node_says_so(apps) -> None:
+    await changed_since_backup(apps, app_with("db", "files"))
+    (claim,) = apps.memory.all_keyed(VolumeClaim, "shop_db")
+    service, now = apps.cluster.service("db"), apps.now()
+    await apps.manager.write(*stopping(apps.memory, service, now))
+    await asyncio.sleep(MINUTE)
+    known = apps.memory.keyed(NodeVolumes, claim.node_id)
+    await apps.manager.write(
+        Update(replace(known, report=replace(known.report, local=("shop_files",)))),
+        Update(replace(claim, node_id=lost_disk(claim.node_id))),
+    )
+    await apps.manager.write(*starting(apps.memory, apps.cluster.service("db"), apps.now()))
+    await asyncio.sleep(5 * MINUTE)
+    card = apps.problems()["service/shop_db"]
+    assert card.reason.startswith("Its volume is missing on its node. The last backup of")
+    assert card.actions[0].command == "shoal app restore --app shop --lost"

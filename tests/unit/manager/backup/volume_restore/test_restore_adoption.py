@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from manager.backup.cluster_restore.node_records import next_incarnation, surviving_managers
 from manager.backup.cluster_restore.report import notes
 from manager.backup.cluster_restore.restorer import steps
-from manager.backup.cluster_restore.volumes import lost_disk
 from manager.dispatcher.assignments.builder import DecryptedSecrets, TaskAssignments
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from manager.orchestration.services import job_modes, replicated_mode, rolling_update
 from manager.state.view import is_confirmed, is_returning
 from manager.store.tables import Tables

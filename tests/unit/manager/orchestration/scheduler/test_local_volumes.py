@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.orchestration.scheduler.volume_nodes import lost_disk
 from manager.state.serving import awaits_successor
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.ids import NodeID
@@ -294,3 +295,15 @@ def test_plugin_scope_decides_whether_volume_pins_task(
     hosts.put(with_plugins(make_node("n3"), *entries))
     hosts.put(with_plugins(make_node("n2", availability="drain"), *entries))
     assert hosts.places()[0].startswith(place)
+
+
+def test_volume_that_a_restored_cluster_misses_blames_no_removed_node(hosts: Hosts) -> None:
+    (claim,) = hosts.tables.all_keyed(VolumeClaim)
+    hosts.reports("n2")
+    hosts.put(replace(claim, node_id=lost_disk(claim.node_id)))
+    hosts.deploy(image="other")
+    hosts.set_node("n2", state=NodeState.DOWN)
+    hosts.set_node("n2")
+    assert "on host-n2 (the volume is missing there)" in " ".join(hosts.places())
+    hosts.drop("n2")
+    assert "on host-n2 (node was removed)" in " ".join(hosts.places())
