@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.ca import rotation_steps
 from manager.ca.cluster_secrets import open_secrets, seal_secrets
 from manager.ca.tokens import RandomBytes
+from manager.state.ca_trust import outdated_nodes
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
@@ -60,7 +61,7 @@ class RootRotation:
         cluster = self._memory.cluster()
         if cluster is None or not cluster.next_root:
             return None
-        outdated = rotation_steps.outdated_nodes(cluster, self._memory.nodes())
+        outdated = outdated_nodes(cluster, self._memory.nodes())
         if outdated:
             names = ", ".join(node.id for node in outdated[:10])
             _log.info("CA rotation waits for nodes", step=cluster.rotation.value, nodes=names)

@@ -7,7 +7,6 @@ have; a node with a different fingerprint renews its certificate. Pure, except f
 tokens. Used by `manager.ca.root_rotation` and `manager.operations.cluster`.
 """
 
-from collections.abc import Iterable
 from datetime import datetime, timedelta
 from functools import lru_cache
 
@@ -52,11 +51,6 @@ def next_step(
     )
 
 
-def outdated_nodes(cluster: Cluster, nodes: Iterable[Node]) -> list[Node]:
-    """Return the member nodes that lack the current certificate or trusted roots."""
-    return [node for node in nodes if node.trust != cluster.trust and not node.left]
-
-
 def signing_ca(cluster: Cluster, secrets: ClusterSecrets) -> ClusterAuthority:
     """Return the CA that signs certificates at this step."""
     if cluster.rotation is RotationStep.SIGN:
@@ -91,8 +85,10 @@ def check_custom_ca(authority: ClusterAuthority, now: datetime) -> None:
         )
 
 
-def root_expiry(cluster: Cluster) -> datetime:
+def root_expiry(cluster: Cluster | None) -> datetime | None:
     """Return when the present root expires, and with it all certificates that it has signed."""
+    if cluster is None or not cluster.root_ca:
+        return None
     return _certificate(cluster.root_ca).not_valid_after_utc
 
 

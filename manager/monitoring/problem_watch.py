@@ -12,6 +12,7 @@ from manager.access.app_views import visible_certificates, visible_problems
 from manager.access.ownership import owner_of
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
+from manager.ca.rotation_steps import root_expiry
 from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
@@ -183,6 +184,7 @@ class ProblemWatch:
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,
                 loop_starts=self._loops.starts,
+                root_expiry=root_expiry(self._view.cluster()),
                 certificates=self._certificates,
                 routes=self._routes,
                 floating_ip=self._floating_ip,

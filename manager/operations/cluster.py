@@ -14,11 +14,11 @@ from manager.ca.cluster_secrets import ClusterSecrets, open_secrets, seal_secret
 from manager.ca.rotation_steps import (
     check_custom_ca,
     issuer_pem,
-    outdated_nodes,
     start_rotation,
 )
 from manager.ca.tokens import RandomBytes, new_token
 from manager.operations.store_writer import StoreWriter
+from manager.state.ca_trust import outdated_nodes
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

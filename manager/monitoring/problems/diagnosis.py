@@ -123,7 +123,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
         *expiring_user_certificates(view, facts.now),
-        *expiring_root(view, facts.now),
+        *expiring_root(view, facts),
         *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]

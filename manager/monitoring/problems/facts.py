@@ -75,6 +75,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
     loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)
     floating_ip: FloatingIPStatus = FloatingIPStatus()
+    root_expiry: datetime | None = None
     certificates: Sequence[CertificateStatus] = ()
     partial_apps: Mapping[str, PartialApp] = field(default_factory=dict)
     routes: Sequence[RouteProblem] = ()

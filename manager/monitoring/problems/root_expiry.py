@@ -1,11 +1,12 @@
 """Reports a root CA that expires. Shoal's own lasts 20 years, but a custom one may last one."""
 
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import timedelta
 
-from manager.ca.rotation_steps import outdated_nodes, root_expiry
 from manager.ingress.certificates.status import WARN_BEFORE
+from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
+from manager.state.ca_trust import outdated_nodes
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 
@@ -24,13 +25,11 @@ _FIND_NODES = Action(
 )
 
 
-def expiring_root(view: View, now: datetime) -> Iterator[Problem]:
+def expiring_root(view: View, facts: Facts) -> Iterator[Problem]:
     """Yield a problem from 30 days before the expiry, until a rotation has finished."""
     cluster = view.cluster()
-    if cluster is None or not cluster.root_ca:
-        return
-    end = root_expiry(cluster)
-    if end - now >= WARN_BEFORE:
+    end, now = facts.root_expiry, facts.now
+    if cluster is None or end is None or end - now >= WARN_BEFORE:
         return
     awaited: tuple[str, ...] = ()
     rotation = ""

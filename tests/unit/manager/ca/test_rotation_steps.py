@@ -11,12 +11,12 @@ from manager.ca.rotation_steps import (
     check_custom_ca,
     issuer_pem,
     next_step,
-    outdated_nodes,
     roots_pem,
     signing_ca,
     single_root_trust,
     start_rotation,
 )
+from manager.state.ca_trust import outdated_nodes
 from shoal.common.cluster.join_token import parse_token, root_digest
 from shoal.common.pki.certificates import Role, find_root, load_chain, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, identity_of

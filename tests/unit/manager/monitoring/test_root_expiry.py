@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.ca.authority import ClusterAuthority
-from manager.ca.rotation_steps import single_root_trust
+from manager.ca.rotation_steps import root_expiry, single_root_trust
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from shoal.model.api.problems import Problem, Severity
@@ -19,7 +19,8 @@ CLUSTER = make_cluster(root_ca=CA.roots_pem.decode(), trust=single_root_trust(CA
 
 
 def problems(days_left: float, *objects) -> list[Problem]:
-    found = diagnose(tables(*objects), (), Facts(now=END - timedelta(days=days_left)))
+    facts = Facts(now=END - timedelta(days=days_left), root_expiry=root_expiry(CLUSTER))
+    found = diagnose(tables(*objects), (), facts)
     return [problem for problem in found if problem.id == "root-ca"]
 
 
