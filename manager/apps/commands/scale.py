@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.apps.api_views.app import app_status
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.rollout.first_starts import overdue_failures
 from manager.apps.rollout.reporting.progress import (
     POLL_SECONDS,
     REST_SECONDS,
@@ -15,7 +16,6 @@ from manager.apps.rollout.reporting.progress import (
     Send,
 )
 from manager.apps.rollout.reporting.wording import failure_of, progress_of
-from manager.apps.rollout.slow_starts import overdue_failures
 from manager.apps.verdict.policy import SCALE
 from manager.apps.verdict.verdict import Waiting, Working
 from manager.apps.verdict.watcher import Watcher

@@ -11,13 +11,14 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
-from manager.apps.api_views.slow_starts import interruption_warnings
+from manager.apps.api_views.first_starts import interruption_warnings
 from manager.apps.commands.ended_choice import EndedChoice, choose_ended
 from manager.apps.commands.restart_scope import RestartScope
 from manager.apps.history.history_store import read_history
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.rollout.first_starts import not_ready, overdue_failures
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.reporting.progress import (
     POLL_SECONDS,
@@ -27,7 +28,6 @@ from manager.apps.rollout.reporting.progress import (
 )
 from manager.apps.rollout.reporting.wording import progress_of
 from manager.apps.rollout.shell import Shell
-from manager.apps.rollout.slow_starts import not_ready, overdue_failures
 from manager.apps.rollout.spec_writer import StartWriter
 from manager.apps.rollout.states import Rollout, first_states
 from manager.apps.services.service_specs import with_force_update

@@ -16,11 +16,12 @@ from manager.apps.api_views.canaries import (
     progress_detail,
     watched_of,
 )
-from manager.apps.api_views.slow_starts import interruption_warnings
+from manager.apps.api_views.first_starts import interruption_warnings
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.history.releases import is_of_settings
 from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import Action
+from manager.apps.rollout.first_starts import SlowOutput, not_ready, overdue_failures
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.data_results import data_lines
@@ -32,7 +33,6 @@ from manager.apps.rollout.reporting.progress import (
 )
 from manager.apps.rollout.reporting.results import stopped
 from manager.apps.rollout.reporting.wording import progress_of
-from manager.apps.rollout.slow_starts import SlowOutput, not_ready, overdue_failures
 from manager.apps.verdict.policy import FOLLOW
 from manager.apps.verdict.verdict import ServiceVerdict, Waiting
 from manager.apps.verdict.waits import QUIET, advice_on_silence, wait_for_stop

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.apps.api_views.slow_starts import describe_interruption, ways_on_and_back
+from manager.apps.api_views.first_starts import describe_interruption, ways_on_and_back
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, sentences

@@ -11,10 +11,10 @@ from manager.api.backend import Backend
 from manager.apps.api_views.app import service_status
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.commands.request_check import RequestCheck
+from manager.apps.rollout.first_starts import overdue_failures
 from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.wording import failure_of
 from manager.apps.rollout.response_check import silent_services
-from manager.apps.rollout.slow_starts import overdue_failures
 from manager.apps.services.waiting_notices import waiting_warnings
 from manager.apps.verdict.blame import cause_of
 from manager.apps.verdict.policy import VERIFY, VOLUME_RESTORE, Policy

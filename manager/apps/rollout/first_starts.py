@@ -8,7 +8,7 @@ from collections.abc import Iterable, Sequence
 from datetime import datetime
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.api_views.slow_starts import ways_on_and_back
+from manager.apps.api_views.first_starts import ways_on_and_back
 from manager.apps.rollout.canary.task_output import last_lines
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.reporting.wording import failure_of
