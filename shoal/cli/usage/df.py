@@ -50,7 +50,12 @@ def _print(report: DiskReport, limit: int | None) -> None:
     if report.volumes:
         print()
         _print_volumes(report.volumes, limit)
-    _print_freeable(report.freeable, limit)
+    if report.freeable:
+        _print_freeable(report.freeable, limit)
+    elif report.nodes:
+        print("\nNothing that can be freed was found.")
+    if report.apps and not report.nodes:
+        print("\nImages and builds are freed by node: an admin sees how in `shoal df`.")
     print(f"\n{printable(report.about_backups)}")
     if report.is_measuring:
         print("\nSome sizes are still being measured. Run `shoal df` again to see them.")
@@ -69,9 +74,6 @@ def _print_volumes(volumes: Sequence[VolumeSize], limit: int | None) -> None:
 
 
 def _print_freeable(steps: Sequence[Freeable], limit: int | None) -> None:
-    if not steps:
-        print("\nNothing that can be freed was found.")
-        return
     print("\nAn admin can free:")
     for step in steps[:limit]:
         loss = f" (LOSES DATA: {step.loss})" if step.loss else ""

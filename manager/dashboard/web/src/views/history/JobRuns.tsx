@@ -157,7 +157,7 @@ const RUN_COLUMNS: Column<JobRunEntry>[] = [
 function TaskLine({ task, isAlone }: { task: JobRunTask; isAlone: boolean }) {
   const { TaskID, Name, Node, ExitCode, Reason, MissingLog } = task;
   const facts = [
-    Node ? `${Name} on ${Node}` : Name,
+    Node && !Name.endsWith(`.${Node}`) ? `${Name} on ${Node}` : Name,
     !isAlone && task.State,
     !isAlone && took(task),
     ExitCode !== null && `exit\u00a0code\u00a0${ExitCode}`,

@@ -33,7 +33,7 @@ function Steps({ Version, State, Summary, UpdatedAt, Steps }: RolloutStatus) {
         {Steps.map(({ Service, Phase, State, Message, Outcome }) => (
           <li key={Service} class="row">
             <Badge tone={TONES[Phase] ?? "busy"}>{State}</Badge> <strong>{Service}</strong>{" "}
-            <span class="muted">{withCode([Message, Outcome].map(sentence).join(" "))}</span>
+            <span class="muted">{withCode([Message, ...Outcome.split("\n")].map(sentence).join(" "))}</span>
           </li>
         ))}
       </ul>
