@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -176,6 +177,50 @@ def test_printed_commands_free_what_df_says_and_df_deletes_nothing(apps, tmp_pat
         assert freed == pytest.approx(steps[command]["Size"]["Bytes"], rel=0.05)
     assert not {removal, prune} & {step["Command"] for step in report(apps, "df")["Freeable"]}
     shoal(apps, "app", "start", "--app", "blog")
+
+
+@pytest.mark.release
+def test_warning_of_a_prune_names_the_images_that_it_deletes(apps, tmp_path):
+    """The worker has an image of its own under the name of the one that its task runs."""
+    apps.load("busybox-latest")  # an earlier prune has deleted it
+    for host in ("m1", "w1"):
+        (tmp_path / "Dockerfile").write_text(f"FROM busybox\nLABEL host={host}\n")
+        apps.docker(host, "build", "-t", "twin:1", str(tmp_path))
+    web = {"image": "twin:1", "command": "sleep 9999", "stop_grace_period": "0s"}
+    web["deploy"] = {"placement": {"constraints": ["node.hostname==w1"]}}
+    (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+    shoal(apps, "deploy", "--app", "twin", cwd=tmp_path)
+    (tmp_path / "Dockerfile").write_text("FROM busybox\nLABEL needed=no\n")
+    apps.docker("w1", "build", "-t", "spare:1", str(tmp_path))
+
+    def tags():
+        images = apps.call("w1", "/images/json")
+        return {tag for image in images for tag in image["RepoTags"] or ()}
+
+    steps = {step["Command"]: step for step in report(apps, "df")["Freeable"]}
+    before = tags()
+    shoal(apps, "node", "prune", "w1")
+    deleted = before - tags()
+    shoal(apps, "app", "rm", "twin", "--yes")
+    names = steps["shoal node prune w1"]["Loss"].partition("no registry has: ")[2]
+    assert set(re.findall(r"\S+:\w+", names)) == deleted
+    assert {"spare:1", "twin:1"} <= deleted
+
+
+@pytest.mark.release
+def test_logs_of_a_removed_app_count_for_it(apps, tmp_path):
+    apps.load("busybox-latest")  # an earlier prune has deleted it
+    web = {"image": "busybox", "command": "sh -c 'seq 9999; sleep 9999'", "init": True}
+    (tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": web}}))
+    shoal(apps, "deploy", "--app", "gone", cwd=tmp_path)
+    shoal(apps, "app", "rm", "gone", "--yes")
+    eventually(lambda: report(apps, "top")["Apps"], lambda rows: "gone" not in named(rows))
+    row = eventually(
+        lambda: named(report(apps, "df")["Apps"]).get("gone"),
+        lambda row: row and not row["Containers"]["Bytes"],
+        20,
+    )
+    assert row["Logs"]["Bytes"] > 10_000
 
 
 @pytest.mark.release

@@ -21,7 +21,7 @@ from agent.image_cleanup.removal import ImageRemoval, names_for_services
 from agent.images.image import Image
 from agent.images.on_disk.disk_usage import DiskUsage
 from agent.images.store import ImageStore
-from agent.logs.archive_layout import archived_logs
+from agent.logs.archive_layout import ArchivedLog, archived_logs
 from agent.logs.files import CUT, LOG, rotated_files
 from agent.runtime.oci import rootfs
 from agent.volumes.conversions import originals
@@ -170,9 +170,11 @@ class DiskUsageHandler:
 
     def _with_files(self, containers: Sequence[Container], found: _Found) -> HostDisk:
         """Return the disk with its containers and logs. Blocking."""
-        archived = Counter[str]()
-        for log in archived_logs(self._engine.log_archive.directory):
+        archive, archived = self._engine.log_archive.directory, Counter[str]()
+        newest: dict[str, ArchivedLog] = {}  # a crash loop leaves too many logs to open each
+        for log in archived_logs(archive):
             archived[log.service] += log.size
+            newest[log.service] = log
         disk = shutil.disk_usage(self._config.state)
         files = (
             ContainerFiles(app=_app_of(c), written=_size(found[_written_by(c)]), log=_log_of(c))
@@ -182,6 +184,7 @@ class DiskUsageHandler:
             disk=Capacity(used=disk.used, total=disk.used + disk.free),
             containers=tuple(files),
             archived_logs=dict(archived),
+            apps_of_logs={service: log.owner(archive).app for service, log in newest.items()},
         )
 
 

@@ -10,10 +10,12 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.access.ownership import kept_specs
+from manager.api.observability.selection import nodes_to_ask
 from manager.api.usage import freeable
 from manager.backup.volumes.coverage import all_volumes
 from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.view import View
 from manager.volumes.replication.status import volume_statuses
 from shoal.model.api import usage
@@ -42,6 +44,7 @@ _MEASURED_BACKUPS = (
     "The sizes of backups are those of the apps' volumes at their last check, which runs at"
     " most once a day."
 )
+_NO_ANSWER = "not measured: its node sent no figures"
 _OTHER_BACKUPS = "Backups of the cluster, of images and of removed apps are not counted."
 
 
@@ -93,6 +96,22 @@ class _Owners:
             volume, name=name, app=app, node=node.name, state=state, is_removable=is_removable
         )
 
+    def unmeasured(self, node: Node) -> Iterator[VolumeSize]:
+        """Yield the volumes that services have on a node that has not answered.
+
+        Others are left out: only the node knows whether a container needs them.
+        """
+        view = self._view
+        names = {one.volume for one in all_volumes(view) if one.node_id == node.id}
+        states = dict.fromkeys((*names, *report_of(view, node.id).local), usage.UNUSED)
+        for replicated in view.all_keyed(ReplicatedVolume):
+            if node.id in replicated.record.copies:
+                states[replicated.record.uid] = usage.REPLICA
+        for name, state in states.items():
+            listed = VolumeSize(name=name, state=state, size=usage.UNKNOWN, note=_NO_ANSWER)
+            if (volume := self.volume(node, listed)).state != usage.UNUSED:
+                yield volume
+
     def parts(self, host: HostDisk) -> Iterator[_Part]:
         for volume in host.volumes:
             yield _Part("volumes", [volume.app], volume.size, volume.is_on_disk)
@@ -100,7 +119,8 @@ class _Owners:
             yield _Part("containers", [container.app], container.written)
             yield _Part("logs", [container.app], container.log)
         for service, size in host.archived_logs.items():
-            yield _Part("logs", [self._services.get(service, "")], Size(bytes=size))
+            app = host.apps_of_logs.get(service) or self._services.get(service, "")
+            yield _Part("logs", [app], Size(bytes=size))
         apps = [self._apps_of(image.names).union(image.apps) for image in host.images]
         for layers in host.layers:
             holders = {app for place in layers.images for app in apps[place] if app}
@@ -138,6 +158,16 @@ def disk_report(
             row = _row(node.name, [part for part in parts if part.is_on_disk])
             nodes.append(replace(row, disk=host.disk))
             steps += freeable.of_images(view, node, host)
+    is_measuring = any(host.is_measuring for _, host in answers) and not all(
+        part.size.is_complete for parts in by_app.values() for part in parts
+    )
+    answered = {node.id for node, _ in answers}
+    silent = (node for node in nodes_to_ask(view, None) if node.id not in answered)
+    for volume in (volume for node in silent for volume in owners.unmeasured(node)):
+        if not apps or volume.app in apps:
+            part = _Part("volumes", [volume.app], volume.size)
+            by_app[part.row].append(part)
+            volumes.append(volume)
     backups = [backup for backup in _backups(view) if not apps or backup.app in apps]
     if not apps:
         steps += freeable.of_backups(view, backups)
@@ -151,8 +181,7 @@ def disk_report(
         about_backups=_MEASURED_BACKUPS if apps else f"{_MEASURED_BACKUPS} {_OTHER_BACKUPS}",
         freeable=tuple(sorted(steps, key=lambda step: -(step.size.bytes or 0))),
         missing=missing,
-        is_measuring=any(host.is_measuring for _, host in answers)
-        and not all(part.size.is_complete for parts in by_app.values() for part in parts),
+        is_measuring=is_measuring,
     )
 
 

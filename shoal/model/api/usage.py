@@ -161,6 +161,7 @@ class HostDisk(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         archived_logs: the logs of removed tasks, by service name.
+        apps_of_logs: the apps of those services, which may have been removed since.
         prunable: what `shoal node prune` would free.
         only_copies: the tagged images among that which no registry has.
     """
@@ -169,6 +170,7 @@ class HostDisk(FullJSON, frozen=True, kw_only=True):
     volumes: tuple[VolumeSize, ...] = ()
     containers: tuple[ContainerFiles, ...] = ()
     archived_logs: Mapping[str, int] = {}
+    apps_of_logs: Mapping[str, str] = {}
     images: tuple[StoredImage, ...] = ()
     layers: tuple[Layers, ...] = ()
     builds: Size = Size()

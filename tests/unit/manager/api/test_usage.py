@@ -111,6 +111,27 @@ async def test_volumes_of_a_stopped_service_are_in_use_under_any_name(tmp_path):
     assert {(one["State"], one["App"]) for one in found["Volumes"]} == {("in use", "shop")}
 
 
+async def test_volume_on_a_node_that_does_not_answer_has_an_unknown_size(tmp_path):
+    async with with_worker(tmp_path, {}) as cluster:
+        labels = {"com.docker.stack.namespace": "shop"}
+        await cluster.create(service(mount("shop_data", {}), Labels=labels))
+        await cluster.plain(WORKER, "shop_data", "blog_data")
+        found = await cluster.client.get("/shoal/v1/usage/disk?app=shop")
+    (volume,), (app,) = found["Volumes"], found["Apps"]
+    assert (volume["Name"], volume["Node"], found["Freeable"]) == ("shop_data", "w1", [])
+    assert volume["Size"] == app["Volumes"] == {"Bytes": None, "IsComplete": False}
+
+
+async def test_both_copies_of_a_replicated_volume_are_listed_without_answers(tmp_path):
+    async with with_worker(tmp_path, {}) as cluster:
+        await cluster.start()
+        await cluster.volume("data")
+        await cluster.plain(WORKER, "of_a_container")
+        found = await cluster.client.get("/shoal/v1/usage/disk")
+    listed = [(one["Name"], one["Node"], one["Size"]["Bytes"]) for one in found["Volumes"]]
+    assert listed == [("data", "m2", None), ("data", "w1", None)]
+
+
 async def test_report_says_which_backups_it_leaves_out(tmp_path):
     ann = Caller(kind=CallerKind.PERSON, name="ann", role="viewer of shop")
     async with with_worker(tmp_path, {}) as cluster:
