@@ -6,11 +6,13 @@ from shoal.cli.apps.canaries import state_text
 from shoal.cli.apps.review_listing import lifetime
 from shoal.cli.tables import print_table
 from shoal.model.api.apps.deploys import AppStatus, Plan, PlannedChange, ServiceStatus
+from shoal.model.defaults import Mode
 from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.formats.wording import counted
 
 JOB_STATES = ("scheduled", "completed")
 """Such a service needs no running task, so it is not among an app's replicas."""
+_JOB_MODES = (Mode.REPLICATED_JOB, Mode.GLOBAL_JOB)
 
 
 def addresses(services: Iterable[ServiceStatus]) -> str:
@@ -26,7 +28,11 @@ def print_apps(apps: Sequence[AppStatus], state_of: Callable[[AppStatus], str]) 
     has_reviews = any(app.review for app in apps)
 
     def row(app: AppStatus) -> tuple[str, ...]:
-        lasting = [service for service in app.services if service.state not in JOB_STATES]
+        lasting = [
+            service
+            for service in app.services
+            if service.state not in JOB_STATES and service.mode not in _JOB_MODES
+        ]
         running = sum(service.running for service in lasting)
         desired = sum(service.desired for service in lasting)
         cells = app.name, str(app.version), f"{running}/{desired}", state_of(app)
@@ -45,12 +51,13 @@ def print_apps(apps: Sequence[AppStatus], state_of: Callable[[AppStatus], str]) 
 
 
 def print_services(services: Iterable[ServiceStatus]) -> None:
+    """Print a row for each service. A cron job lacks no replica while it waits for its run."""
     print_table(
         ("SERVICE", "REPLICAS", "STATE", "IMAGE", "ADDRESSES"),
         (
             (
                 service.name,
-                f"{service.running}/{service.desired}",
+                "-" if service.next_run else f"{service.running}/{service.desired}",
                 state_text(service),
                 service.image.partition("@")[0],
                 addresses([service]),
