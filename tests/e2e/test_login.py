@@ -88,7 +88,7 @@ def test_login_that_fails_saves_nothing(ann: Colleague) -> None:
     ):
         assert cause in ann.run("login", stdin=given, status=1)
     assert "history" in ann.run("login", text, status=2)
-    assert "docker login" in ann.run("login", "ghcr.io", "-u", "me", status=2)
+    assert "shoal registry login" in ann.run("login", "ghcr.io", "-u", "me", status=2)
     assert not ann.saved.exists()
 
 

@@ -35,7 +35,7 @@ _EXPOSED = (
 )
 _NO_ARGUMENTS = """\
 this command takes no address or user name: it prompts for the string of `shoal access add`.
-  For a registry such as ghcr.io, run `docker login REGISTRY`: `shoal deploy` uses that login.
+  For a registry such as ghcr.io, run `shoal registry login REGISTRY --username NAME`.
   For the registry of a deploy from git, an admin runs `shoal git login`.
   For a cluster that you reach with SSH, run `shoal cluster connect USER@HOST`."""
 
