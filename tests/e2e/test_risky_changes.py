@@ -155,6 +155,42 @@ def test_renamed_folder_is_warned_of_and_a_copied_one_is_not(cluster: Cluster, t
 
 
 @pytest.mark.release
+def test_deploy_that_lacks_a_stored_value_names_the_app_of_the_old_folder(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    """The command refuses some of these projects, and the manager the others."""
+    needs = {
+        "undeclared": ({"secrets": ["pw"]}, {}),
+        "external": ({"secrets": ["pw"]}, {"secrets": {"pw": {"external": True}}}),
+        "in_variable": ({"secrets": ["pw"]}, {"secrets": {"pw": {"environment": "NO_PW"}}}),
+        "variable": ({"environment": ["KEY=${STORED_KEY:?}"]}, {}),
+    }
+    shell = Shell(cluster, tmp_path)
+    original, file = shell.folder, shell.folder / "compose.yaml"
+    (tmp_path / "pw").write_text("a password")
+    shell.run(f"secret set pw --file {tmp_path / 'pw'} --app {APP}")
+    shell.run(f"env set STORED_KEY=a --app {APP}")
+    try:
+        for name, (settings, top_level) in needs.items():
+            shell.write(**settings)
+            file.write_text(json.dumps(json.loads(file.read_text()) | top_level))
+            shell.run("deploy")
+            assert f"deploy with --app {APP}" in shell.run("deploy --app staging", status=1)
+            shell.folder = shutil.copytree(original, tmp_path / name)
+            assert f"--app {APP}" not in shell.run("deploy", status=1)
+            shutil.rmtree(original)
+            for words in ("deploy", "deploy --dry-run"):
+                output = shell.run(words, status=1)
+                assert f"its folder {original} is gone" in output
+                assert output.count(f"deploy with --app {APP}") == 1
+            shell.write(**settings, hostname="other")
+            assert f"--app {APP}" not in shell.run("deploy", status=1)
+            shell.folder = shell.folder.rename(original)
+    finally:
+        shell.run(f"rm {APP} --volumes --yes")
+
+
+@pytest.mark.release
 def test_password_warning_precedes_the_rollout_without_a_terminal(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -1,5 +1,6 @@
 """`/shoal/versions` and `/shoal/v1/apps`: HTTP handlers over `manager.apps`."""
 
+import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import asynccontextmanager
 from functools import partial
@@ -27,6 +28,7 @@ from manager.operations.lookup import find_node
 from manager.operations.volume_reports import await_removal_report
 from manager.operations.wait_until import wait_until
 from manager.state.view import is_lost, is_review_app
+from manager.store.tables import tables_of
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
@@ -112,8 +114,13 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_OTHER_FOLDERS)
     async def other_folders(self, call: Call) -> web.StreamResponse:
-        view = (await self._backend.read(call)).memory
-        return call.json(other_folders(view, call.parts["app"]))
+        operations, files = await self._backend.read(call), call.text("files")
+        app, sealer = call.parts["app"], operations.sealer
+        if not files:
+            return call.json(other_folders(operations.memory, sealer, app))
+        # Reading the files of every app would block the event loop.
+        view = await asyncio.to_thread(tables_of, operations.memory.objects())
+        return call.json(await asyncio.to_thread(other_folders, view, sealer, app, files))
 
     @handles(shoal_routes.APP_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:

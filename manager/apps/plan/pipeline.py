@@ -58,7 +58,6 @@ from manager.apps.plan.privileges import (
     check_privileges,
     sources_of_deployer,
 )
-from manager.apps.plan.renamed_app import naming_earlier_app
 from manager.apps.plan.risk_confirmation import identified
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
@@ -306,8 +305,7 @@ class Pipeline:
         is_denied = partial(needs_admin, operations.checks, view, untrusted=target.untrusted)
         sealer = operations.sealer
         ids = operations.ids
-        with naming_earlier_app(view, target.deploy):
-            plan = Planner(view, state, target, sealer, now, ids, is_denied).plan()
+        plan = Planner(view, state, target, sealer, now, ids, is_denied).plan()
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)

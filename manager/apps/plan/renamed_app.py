@@ -1,7 +1,6 @@
 """Warns when a project is deployed under a new name, which leaves its data behind. Pure."""
 
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from typing import NamedTuple
 
 from manager.apps.history.source_history import app_files
@@ -11,6 +10,7 @@ from manager.state.view import View, adopted_volumes, is_review_app
 from manager.store.encryption import Sealer
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.other_folders import earlier_app_advice
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskKind, RiskyChange
@@ -19,7 +19,6 @@ from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.defaults import mounts_in
-from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import REVIEW_LABEL
 from shoal.model.objects import Service
@@ -35,16 +34,6 @@ class _EarlierApp(NamedTuple):
     is_same_project: bool
     volumes: list[str]
 
-    @property
-    def advice(self) -> str:
-        cause = f"this project is already deployed as app {self.name}"
-        if not self.is_same_project:
-            cause = (
-                f"app {self.name} has the same Compose file, and its folder"
-                f" {self.origin.directory} is gone, so it may have been renamed"
-            )
-        return f"{cause}. To update that app, deploy with --app {self.name}"
-
 
 def rename_risks(
     view: View, deploy: Deploy, specs: Sequence[ServiceSpec]
@@ -54,7 +43,10 @@ def rename_risks(
     for earlier in _earlier_apps(view, deploy, specs):
         old, volumes = earlier.name, earlier.volumes
         names = f"volume{'s' * (len(volumes) > 1)} {first_names(volumes, _VOLUMES_SHOWN)}"
-        sentences = [earlier.advice, f"{app} is a new app, without the data in {names}"]
+        advice = earlier_app_advice(
+            old, earlier.origin, is_same_project=earlier.is_same_project
+        )
+        sentences = [advice, f"{app} is a new app, without the data in {names}"]
         if earlier.is_same_project:
             sentences.append(f"For a staging copy, go on: {old} keeps running")
         if view.keyed(AppSettings, app) is None:
@@ -63,19 +55,6 @@ def rename_risks(
         sentences.append(f"To copy the data after this deploy, {_way_to_copy(view, old, app)}")
         sentences.append(f"What {old} writes after that backup is not copied")
         yield RiskyChange(kind=RiskKind.APP_RENAMED, service="", message=". ".join(sentences))
-
-
-@contextmanager
-def naming_earlier_app(view: View, deploy: Deploy | None) -> Iterator[None]:
-    """Add the old name to a refused plan, since the new app lacks the old one's secrets."""
-    try:
-        yield
-    except InvalidArgument as error:
-        specs = [one.spec for one in deploy.app.services.values()] if deploy else []
-        for earlier in _earlier_apps(view, deploy, specs) if deploy else ():
-            noted = InvalidArgument(f"{error}. Note that {earlier.advice}")
-            raise noted.with_code(error.code) from error
-        raise
 
 
 def _earlier_apps(

@@ -15,8 +15,9 @@ from shoal.cli.compose.discovery import Discovered
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import stand_ins
 from shoal.common.compose.dotenv import dotenv_templates
-from shoal.common.compose.file_reader import Files
+from shoal.common.compose.file_reader import FileReader, Files
 from shoal.common.compose.without_folder import SpecReader, definitions, spelled_out_secrets
+from shoal.model.api.apps.other_folders import files_digest
 from shoal.model.apps.files.compose_files import NOT_KEPT, WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.compose.interpolation import referenced_names
@@ -40,7 +41,7 @@ class _Recorder(SpecReader):
 
     @override
     def documents(self, path: Path) -> list[YamlDocument]:
-        self.texts[self.name(path)] = self.text(path).replace("\r\n", "\n")
+        self.texts[self.name(path)] = _stored_text(self, path)
         found = super().documents(path)
         for document in found:
             values, configs = repr(document.content), definitions(document.content, "configs")
@@ -109,6 +110,18 @@ def written_project(
     except UnicodeError as error:
         raise InvalidArgument("a path or a variable is not UTF-8") from error
     return written, variables
+
+
+def merged_digest(found: Discovered, files: Files) -> str:
+    """Return the `files_digest` of a project, which need not be valid."""
+    reader = FileReader(found.directory, files)
+    return files_digest(
+        _without_secrets(_stored_text(reader, path), reader.name(path)) for path in found.files
+    )
+
+
+def _stored_text(reader: FileReader, path: Path) -> str:
+    return reader.text(path).replace("\r\n", "\n")
 
 
 def _project_variables(

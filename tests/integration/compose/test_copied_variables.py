@@ -115,9 +115,10 @@ async def test_deployer_s_copy_does_not_reach_a_privileged_service(shop: Setting
 @with_app
 async def test_limited_user_gets_no_folder_of_another_app(shop: SettingsApp) -> None:
     await shop.deploy(WEB)
-    assert other_folders(shop.cluster.memory, "staging") == [ORIGIN.directory]
+    view, sealer = shop.cluster.memory, shop.cluster.manager.operations.sealer
+    assert [one.origin for one in other_folders(view, sealer, "staging")] == [ORIGIN]
     with acting_as(Caller(kind=CallerKind.PERSON, name="ann", role="deployer of staging")):
-        assert other_folders(shop.cluster.memory, "staging") == []
+        assert other_folders(view, sealer, "staging") == []
 
 
 @with_app

@@ -30,6 +30,7 @@ from shoal.cli.apps.deploy.flags import add_deploy_flags, conflict_of_flags
 from shoal.cli.apps.deploy.last_cluster import Visit, check_cluster
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.deploy.preparation import prepared
+from shoal.cli.apps.deploy.renamed_folder import naming_earlier_app
 from shoal.cli.apps.deploy.request import (
     checked_request,
     plan_of,
@@ -129,14 +130,15 @@ async def deploy_folder(
         return await _deploy_review_app(caller, review, client, options, visit)
     with ExitStack() as at_end:
         _read_ahead(client, folder.name)
-        async with _noting_load_failure(client, folder.name, options):
-            project = await _load(caller, folder, client, options, at_end)
-        if options.dry_run:
-            return await print_plan(client, project, options)
+        async with naming_earlier_app(client, folder):
+            async with _noting_load_failure(client, folder.name, options):
+                project = await _load(caller, folder, client, options, at_end)
+            if options.dry_run:
+                return await print_plan(client, project, options)
         rollout = caller.rollout(client, project, options)
         if options.watch:
-            return await _deploy_and_watch(rollout, project, options, visit, at_end)
-        return await _deploy(rollout, project, options, visit)
+            return await _deploy_and_watch(rollout, project, options, visit, folder, at_end)
+        return await _deploy(rollout, project, options, visit, folder)
 
 
 def _read_ahead(client: Client, app: str) -> None:
@@ -172,15 +174,23 @@ async def _load(
 
 
 async def _deploy(
-    rollout: RolloutClient, project: Project, options: DeployOptions, visit: Visit | None = None
+    rollout: RolloutClient,
+    project: Project,
+    options: DeployOptions,
+    visit: Visit | None = None,
+    folder: ProjectFolder | None = None,
 ) -> int:
-    """Deploy the project and print the result. Tell the cluster if the deploy fails."""
+    """Deploy the project and print the result. Tell the cluster if the deploy fails.
+
+    With `folder`, a refusal names the app that the project was deployed as before.
+    """
     client = rollout.client
     rollout.creates_app = True
 
     async def work() -> Verdict:
-        with project.sources.locating_errors():  # `report` prints the error itself
-            return await _build_and_apply(rollout, project, options)
+        async with naming_earlier_app(client, folder):  # `report` prints the error itself
+            with project.sources.locating_errors():
+                return await _build_and_apply(rollout, project, options)
 
     try:
         status = await report(rollout, work())
@@ -272,10 +282,11 @@ async def _deploy_and_watch(
     project: Project,
     options: DeployOptions,
     visit: Visit | None,
+    folder: ProjectFolder,
     at_end: ExitStack,
 ) -> int:
     async with noting_failure(rollout.client, project.name):
         rules = watch_rules(project, services_to_deploy(project, options))
-    status = await _deploy(rollout, project, options, visit)
+    status = await _deploy(rollout, project, options, visit, folder)
     at_end.close()  # print the warnings now: watching does not end by itself
     return status or await watch_project(rollout.client, project, options, rules, _deploy)

@@ -1,7 +1,6 @@
 """Builds a deploy request from a project and the command line."""
 
 import asyncio
-import os
 import stat
 from collections.abc import Callable
 from typing import Any
@@ -9,17 +8,17 @@ from typing import Any
 import msgspec
 
 from shoal.cli.apps.deploy.options import DeployOptions
+from shoal.cli.apps.deploy.renamed_folder import with_missing_folders
 from shoal.cli.apps.registry_logins import credentials_for, credentials_for_domain
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.client.version_check import has_release, require_release
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import local_modes
 from shoal.model.api.apps.deploys import DeployRequest, Plan
-from shoal.model.api.routes.shoal_routes import APP_OTHER_FOLDERS, APP_PLAN
+from shoal.model.api.routes.shoal_routes import APP_PLAN
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
@@ -95,28 +94,6 @@ async def deploy_request(
     )
     check_size(request)
     return request
-
-
-async def with_missing_folders(
-    client: Client, project: Project, request: DeployRequest
-) -> DeployRequest:
-    """Add the other apps' folders that this machine lacks, since they may be renamed."""
-    if project.is_review:  # it is meant to start without data
-        return request
-    path = APP_OTHER_FOLDERS.path(app=project.name)
-    # COMPAT(peer 0.6): A manager before 0.7 lacks the route, and the warning.
-    folders = await get_if_served(client, path, list[str]) or ()
-    missing = await asyncio.to_thread(tuple, filter(_is_gone, folders))
-    return msgspec.structs.replace(request, missing_folders=missing)
-
-
-def _is_gone(folder: str) -> bool:
-    """A folder in another user's private home may still exist."""
-    try:
-        os.stat(folder)
-    except (OSError, ValueError) as error:
-        return isinstance(error, FileNotFoundError)
-    return False
 
 
 def check_size(request: DeployRequest) -> None:

@@ -1,20 +1,22 @@
 """A project that is deployed under a new name."""
 
-import pytest
-
 from manager.apps.api_views.other_apps import other_folders
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
+from shoal.model.api.apps.other_folders import OtherFolder, files_digest
 from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Create
 from shoal.model.cluster_backups import SCHEDULED
-from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.plan.test_risks import database
 
 HERE = ProjectOrigin(directory="/project")
+
+
+def folders(shop: AppCluster, app: str, files: str = "") -> list[OtherFolder]:
+    return other_folders(shop.memory, shop.manager.operations.sealer, app, files)
 
 
 @simulated
@@ -49,7 +51,7 @@ async def test_limited_user_learns_nothing_of_other_apps(shop: AppCluster) -> No
     for apps, count in (("shop", 0), ("old,shop", 1)):
         with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role=f"deployer of {apps}")):
             assert len(await shop.risks(database(), origin=HERE)) == count
-            assert other_folders(shop.memory, "shop") == ["/project"] * count
+            assert [one.origin for one in folders(shop, "shop")] == [HERE] * count
 
 
 @simulated
@@ -71,7 +73,7 @@ async def test_renamed_folder_is_risky_if_it_is_gone_and_has_the_same_file(shop:
         return {"origin": ProjectOrigin(directory=directory), "written": written}
 
     await shop.deploy(database(), "old", **folder("/old"))
-    assert other_folders(shop.memory, "old") == []
+    assert folders(shop, "old") == []
     (risk,) = await shop.risks(database(), **folder("/shop"), missing_folders=("/old",))
     assert "its folder /old is gone" in risk
     assert "volume old_data" in risk
@@ -80,8 +82,11 @@ async def test_renamed_folder_is_risky_if_it_is_gone_and_has_the_same_file(shop:
 
 
 @simulated
-async def test_missing_secret_of_a_new_name_points_to_the_old_app(shop: AppCluster) -> None:
-    await shop.deploy(database(), "old", origin=HERE)
-    document = database(secrets=[{"source": "pw"}]) | {"secrets": {"pw": {"external": True}}}
-    with pytest.raises(InvalidArgument, match=r"(?s)secret pw.*deploy with --app old"):
-        await shop.deploy(document, origin=HERE)
+async def test_folders_say_which_apps_have_the_files_of_a_digest(shop: AppCluster) -> None:
+    for app in ("old", "other"):
+        texts = {"compose.yaml": f"# {app}", "included.yaml": ""}
+        written = WrittenProject(merged=("compose.yaml",), texts=texts)
+        await shop.deploy(database(), app, origin=HERE, written=written)
+    found = folders(shop, "shop", files_digest(["# old"]))
+    assert {one.app: one.has_same_files for one in found} == {"old": True, "other": False}
+    assert not any(one.has_same_files for one in folders(shop, "shop"))
