@@ -83,8 +83,8 @@ same name. The old one stays while a service or the app's history refers to it.
 BACKUP_EXCLUDE = "shoal.backup.exclude"
 """Service label (`VOLUME,...`): [Scheduled
 backups](docs/reference/backups.md#what-is-backed-up) skip these volumes, host paths or
-container paths without a warning; `true` means all that the service writes to. A reader cannot
-exclude what another service of the app writes to.
+container paths without a warning; `true` means all that the service writes to. A service that
+only reads a volume cannot exclude it if another service of the app writes to it.
 """
 ABANDON_VOLUMES = "shoal.volumes.abandon"
 """Service label (`NODE,...`): Tasks that wait for these nodes [start
@@ -141,7 +141,9 @@ LOAD_COMMAND = "shoal.backup.restore"
 with your own dump command.
 """
 DUMP_PATH = "shoal.backup.path"
-"""Service label (`/data`): The volume that the dump stands for, if the service has several."""
+"""Service label (`/data`): If the service has several volumes, the mount path of the one
+whose data is in the dump.
+"""
 DUMP_TIMEOUT = "shoal.backup.timeout"
 """Service label (`1h`): How long a dump may write nothing before the backup fails, also if its
 server is busy. By default, only a
@@ -149,8 +151,8 @@ server is busy. By default, only a
 """
 BACKUP_WAIT = "shoal.backup.wait"
 """Service label (`10m`): How long a deploy or update of the app [waits for its
-backup](docs/reference/apps.md#backups-before-an-update). The longest of the app's services
-counts, and `--backup-wait` overrides it.
+backup](docs/reference/apps.md#backups-before-an-update). If several services of the app set
+it, the longest time applies. `--backup-wait` overrides it.
 """
 RESTORE_TEST = "shoal.backup.test"
 """Service label (`false`): Turns off [restore tests](docs/reference/backups.md#restore-tests)

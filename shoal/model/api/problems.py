@@ -26,19 +26,20 @@ class ProblemKind(StrEnum):
     """
 
     QUORUM_LOST = "quorum-lost"
-    """The store does not answer for 3 s, and no other manager confirms a quorum. Everything
-    else is then the last known state. Or the store takes no write for 5 s.
+    """The store has not answered for 3 s, and no other manager confirms a quorum. The other
+    problems then show the last known state. Also reported if the store takes no write for 5 s.
     """
     HOST_LOST = "host-lost"
-    """A node's agent has lost its session, or is refused because [the store has returned to an
-    earlier state](docs/guides/disaster-recovery.md#the-only-manager-returns-to-a-snapshot).
+    """A node is no longer connected to a manager, or is refused because [the store has returned
+    to an earlier
+    state](docs/guides/disaster-recovery.md#the-only-manager-returns-to-a-snapshot).
     """
     VOLUME_UNAVAILABLE = "volume-unavailable"
     """No current copy of a replicated volume is up, or its primary cannot mount it."""
     NODE_UNREACHABLE = "node-unreachable"
-    """A node is ready, but VXLAN traffic or managers do not reach it: [the
-    mesh](docs/guides/troubleshooting.md#check-the-mesh) has no path, or a node without a mesh
-    is behind NAT. As a warning also: an alert channel keeps failing.
+    """A node is ready, but the managers or the containers of other nodes cannot reach it. For
+    example, [the mesh](docs/guides/troubleshooting.md#check-the-mesh) has no path to it, or it
+    is behind NAT without a mesh. Also a warning if an alert channel keeps failing.
     """
     STORE_FILLING = "store-filling"
     """The managers' store is 80% full."""
@@ -61,8 +62,9 @@ class ProblemKind(StrEnum):
     `/run/secrets`. This is a guess.
     """
     OUT_OF_MEMORY = "out-of-memory"
-    """The kernel killed a task, or within 5 minutes a process in a running task (an `error`
-    from the third). As a warning: a kernel cannot apply memory limits.
+    """The kernel has killed a task for lack of memory. Also reported if it has killed a process
+    in a running task within the last 5 minutes, as an `error` from the third process on. Also a
+    warning if a node's kernel cannot apply memory limits.
     """
     UNHEALTHY = "unhealthy"
     """A task's last health check failed. It [may keep
@@ -71,8 +73,8 @@ class ProblemKind(StrEnum):
     CRASH_LOOP = "crash-loop"
     """Two or more tasks in a row crashed, or a daemon or a part of the agent keeps failing."""
     CANNOT_START = "cannot-start"
-    """A task was rejected and none runs in its place, or it waits for a [network
-    share](docs/reference/bind-mounts.md#network-shares).
+    """A node could not start a task, and no other task runs in its place. Also reported while a
+    task waits for a [network share](docs/reference/bind-mounts.md#network-shares).
     """
     TASK_FAILED = "task-failed"
     """A task exited, and none runs in its place; or the last run of a [cron
@@ -80,10 +82,10 @@ class ProblemKind(StrEnum):
     interrupted](docs/reference/services.md#interrupted-first-starts).
     """
     ROLLOUT_STUCK = "rollout-stuck"
-    """A rollout is paused, or its task does not run and reports no error."""
+    """A rollout is paused, or one of its new tasks does not start and reports no error."""
     BELOW_REPLICAS = "below-replicas"
-    """A task does not run and reports no error. As a warning: a [cron
-    job's](docs/reference/services.md#cron-schedules) run has lasted for two periods.
+    """Outside a rollout, a task does not start and reports no error. Also a warning if a [cron
+    job's](docs/reference/services.md#cron-schedules) run lasts two periods of its schedule.
     """
     ROLLED_BACK = "rolled-back"
     """An update or canary was rolled back within the last day."""
@@ -110,8 +112,8 @@ class ProblemKind(StrEnum):
     is misconfigured](docs/reference/problems.md#routes).
     """
     CERTIFICATE = "certificate"
-    """An order fails, or a certificate that nobody renews expires within 30 days or has
-    expired.
+    """Shoal cannot get a certificate, or a certificate that Shoal does not renew has expired or
+    expires within 30 days.
     """
     QUORUM_AT_RISK = "quorum-at-risk"
     """There are two managers, or the store of one manager does not work."""
@@ -126,8 +128,8 @@ class ProblemKind(StrEnum):
     progress](docs/reference/backups.md#progress-and-stalls) for a minute.
     """
     BACKUP_MISSING = "backup-missing"
-    """An app's volume has no schedule or no backup yet, or an app writes to a host path. No
-    alert is sent.
+    """An app's volume has no backup schedule or no backup yet, or an app writes to a host path.
+    No alert is sent.
     """
 
 
