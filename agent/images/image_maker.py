@@ -228,7 +228,7 @@ def compose_config(
         },
         "history": [
             *(base_config.get("history") or ()),
-            *({key: value for key, value in each.items() if value} for each in (*parts, step)),
+            *({key: value for key, value in part.items() if value} for part in (*parts, step)),
         ],
     }
 

@@ -87,7 +87,9 @@ class ImageStore(LocalImages):
                 kept.enter_context(self._content.leases.lease(needed))
             manifests = [self._content.manifest(image.record.manifest) for image in selected]
             await self.require_whole(
-                blob.digest for each in manifests for blob in (each.config, *each.layers)
+                blob.digest
+                for manifest in manifests
+                for blob in (manifest.config, *manifest.layers)
             )
             contents = [
                 archive_writer.ImageContent(

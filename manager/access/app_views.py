@@ -46,7 +46,9 @@ def app_starts(view: View) -> dict[str, datetime]:
     starts: dict[str, datetime] = {}
     for app in caller_apps():
         times = [service.created_at for service in services_of(view, (app,))]
-        networks = [each.created_at for each in view.networks() if owner_of(each) == app]
+        networks = [
+            network.created_at for network in view.networks() if owner_of(network) == app
+        ]
         versions = [version.created_at for version in view.all_keyed(AppVersion, app)]
         if times and networks and versions:
             times.append(max(min(networks), min(versions)))

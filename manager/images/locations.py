@@ -132,7 +132,9 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         if not reference.digest or not reader.has_tickets:
             return None
         oldest = monotonic() - SHARED_SECONDS
-        self._lookups = {k: each for k, each in self._lookups.items() if each.began > oldest}
+        self._lookups = {
+            k: lookup for k, lookup in self._lookups.items() if lookup.began > oldest
+        }
         lookup = self._lookups.get(reference.full)
         if lookup is None or reader.node not in lookup.readers:
             waiting = self._hosts.waiting_for(reference.digest)

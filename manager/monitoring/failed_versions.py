@@ -66,14 +66,14 @@ class FailedVersions:
         changes = [change async for app in paced(apps) for change in self._upkeep(app)]
         await self._commit.write_each("failed versions", changes)
         awaiting = [
-            (version, record, [_witness(view, version, one) for one in record.services])
+            (version, record, [_witness(view, version, failure) for failure in record.services])
             for app in apps
             if any(record.awaits_lines for record in view.all_keyed(VersionFailure, app))
             for version in read_history(view, app).versions
             if (record := failure_of(view, version)) is not None and record.awaits_lines
         ]
         await self._outputs.fetch([task for *_, tasks in awaiting for task in tasks if task])
-        completed = filter(None, (self._with_lines(*each) for each in awaiting))
+        completed = filter(None, (self._with_lines(*waiter) for waiter in awaiting))
         await self._commit.write_each("last lines of failed versions", map(Update, completed))
         self._apps = set(apps) if awaiting or changes else set()
         return _RETRY_SECONDS if self._apps else None

@@ -202,7 +202,9 @@ class ProblemWatch:
     def _diagnosed(self, suspects: Sequence[Standing], facts: Facts) -> tuple[Problem, ...]:
         """Return the problems, without stored values: viewers and alert channels get them."""
         found = diagnose(self._view, suspects, facts)
-        problems = tuple(with_roles(self._view, one, self._is_privileged) for one in found)
+        problems = tuple(
+            with_roles(self._view, problem, self._is_privileged) for problem in found
+        )
         if not any(problem.task_id or problem.id.startswith(OF_GIT) for problem in problems):
             return problems
         from manager.apps.message_masking import masked_problem  # not needed by an idle manager
@@ -249,7 +251,7 @@ class ProblemWatch:
         known = self._sources if surroundings == self._surroundings else {}
         standings: dict[ServiceID, Standing] = {}
         sources: dict[ServiceID, object] = {}
-        listed = [one.id for one in view.services() if caller_sees(owner_of(one))]
+        listed = [service.id for service in view.services() if caller_sees(owner_of(service))]
         for service in filter(None, map(view.service, listed)):
             sources[service.id] = service, tuple(view.tasks_of_service(service.id))
             if sources[service.id] == known.get(service.id):

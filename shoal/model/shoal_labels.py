@@ -350,7 +350,7 @@ def label_correction(name: str, value: str, known: Mapping[str, Check]) -> str:
         )
     if JOB_SCHEDULE in known and (hint := cron_job_hint(name)):
         return f"unknown label: {hint}"
-    return unknown_label(name, [f"{one}FLAG" if one.endswith(".") else one for one in known])
+    return unknown_label(name, [f"{key}FLAG" if key.endswith(".") else key for key in known])
 
 
 def cron_job_hint(name: str) -> str:

@@ -166,7 +166,7 @@ class Builder:
         fresh = self._shared.fresh(request)
         numbers, config_limit = itertools.count(), ConfigLimit()
         main_files = context.files or ReceivedFiles(context.root)
-        steps = sum(changes_files(step) for each in dockerfile.stages for step in each.steps)
+        steps = sum(changes_files(step) for stage in dockerfile.stages for step in stage.steps)
 
         def tools_for(
             stage: int, stage_output: BuildOutput, files: ContextFiles | None = None

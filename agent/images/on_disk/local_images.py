@@ -229,7 +229,9 @@ class LocalImages:
 
     async def can_reuse(self, image: Image, layers: Collection[str]) -> bool:
         """Whether a build can use a cached step. Layers that look changed are repaired."""
-        if changed := [one for one in layers if await self._content.layers.looks_changed(one)]:
+        if changed := [
+            layer for layer in layers if await self._content.layers.looks_changed(layer)
+        ]:
             await self.verify(image.id, changed)
         return not await asyncio.to_thread(self.lost_blobs, image.id)
 
@@ -428,7 +430,7 @@ class LocalImages:
         going = [record]
         if prune_parents:
             going += self._catalog.unneeded_origins(record, self._in_use.users_of)
-        with self._in_use.removing(*(each.id for each in going)):
+        with self._in_use.removing(*(image.id for image in going)):
             needed = await asyncio.to_thread(lambda: {r.id: self._digests_of(r) for r in going})
             await self._write_catalog(self._catalog.without(*needed), frees=True)
         freed = await asyncio.to_thread(self._sweep, set().union(*needed.values()))

@@ -92,7 +92,7 @@ class TaskFilter:
         """Return the selected ones of `lines` alone, given the lines that follow them."""
         own = set(map(id, lines))
         chosen = self._choose([*lines, *later])
-        return self._entries(each for each in chosen if id(each.line) in own)
+        return self._entries(entry for entry in chosen if id(entry.line) in own)
 
     def _choose(self, lines: Sequence[LogLine]) -> list[_Chosen]:
         search = self._rules.search

@@ -86,4 +86,6 @@ class CanaryHandlers:
             if canary.is_routed and canary.mode is not CanaryMode.PREVIEW
         ]
         read = self._backend.traffic.read_complete
-        return await run_by_key((one.canary, read(one, seconds)) for one in watched)
+        return await run_by_key(
+            (candidate.canary, read(candidate, seconds)) for candidate in watched
+        )

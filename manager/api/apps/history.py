@@ -40,7 +40,9 @@ class HistoryHandlers:
         if all(entry.state in ("deployed", "partial") for entry in entries):
             return call.json(entries)
         failures = shown_failures(view, app, _mask(operations, app), is_viewer=is_viewer)
-        return call.json([replace(one, failure=failures.get(one.version)) for one in entries])
+        return call.json(
+            [replace(entry, failure=failures.get(entry.version)) for entry in entries]
+        )
 
     @handles(history_routes.APP_JOBS)
     async def jobs(self, call: Call) -> web.StreamResponse:
@@ -65,5 +67,7 @@ def _mask(operations: Operations, app: str) -> Callable[[str], str]:
     from manager.apps.message_masking import StoredValues  # not needed by an idle manager
 
     view = operations.memory
-    specs = (spec for one in stored_versions(view, app) for spec in one.services.values())
+    specs = (
+        spec for version in stored_versions(view, app) for spec in version.services.values()
+    )
     return StoredValues(view, operations.sealer, [app], specs).masked

@@ -28,8 +28,12 @@ class SettingsHandlers:
     async def reveal(self, call: Call) -> web.StreamResponse:
         app, found = call.parts["app"], await self._listed(call, with_values=True)
         if name := call.text("name"):
-            if not (chosen := tuple(one for one in found.variables if one.name == name)):
-                hint = did_you_mean(name, (one.name for one in found.variables))
+            if not (
+                chosen := tuple(
+                    variable for variable in found.variables if variable.name == name
+                )
+            ):
+                hint = did_you_mean(name, (variable.name for variable in found.variables))
                 raise NotFound(
                     f"app {app} has no such variable" + (f": {hint}" if hint else "")
                 )

@@ -159,7 +159,7 @@ class _ClusterSearch:
             one for one in nodes_to_ask(self._memory, node) if self._may_have_lines(one)
         ]
         self._awaited = {target.id for target in self._nodes}
-        self._history = {one.id: asyncio.Queue[LogPage](1) for one in self._nodes}
+        self._history = {node.id: asyncio.Queue[LogPage](1) for node in self._nodes}
         self._all_answered = asyncio.Event()
 
     def _may_have_lines(self, node: Node) -> bool:

@@ -85,5 +85,7 @@ def _ports(
         services = converted(KeptReader(kept).document(), kept.stand_ins, specs).app.services
     except InvalidArgument:  # the ingress then uses the published or the image's port
         return frozenset()
-    found = (one for key, one in services.items() if service_key(key) == short_name(spec))
+    found = (
+        service for key, service in services.items() if service_key(key) == short_name(spec)
+    )
     return next((service.domain_ports or frozenset() for service in found), frozenset())

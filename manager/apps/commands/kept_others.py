@@ -45,7 +45,7 @@ def kept_others(view: View, sealer: Sealer, app: str) -> Iterator[str]:
 def _own_images(view: View, sealer: Sealer, app: str) -> set[str]:
     """Return the images that no registry is known to have. Others can be pulled again."""
     tags = followed_tags(view, sealer, app).values()
-    built = {one.tag for one in tags if one.fixed in (Fixed.BUILT, Fixed.NEVER_PULLED)}
+    built = {choice.tag for choice in tags if choice.fixed in (Fixed.BUILT, Fixed.NEVER_PULLED)}
     specs = (
         s for version in read_history(view, app).versions for s in version.services.values()
     )

@@ -104,7 +104,9 @@ class SettingsRequests:
             else setting
             for setting in found.variables
         )
-        running = (one for one in await self._running_values(found) if one.name not in withheld)
+        running = (
+            value for value in await self._running_values(found) if value.name not in withheld
+        )
         return replace(found, variables=tuple(variables), running=tuple(running))
 
     async def _running_values(self, found: SettingsList) -> list[Setting]:

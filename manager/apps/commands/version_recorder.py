@@ -182,7 +182,9 @@ class VersionRecorder:
     def _has_failed(self, batch: _Batch) -> bool:
         """Whether a single update was rolled back, so that the next one is no part of it."""
         services = filter(None, map(self._memory.service_named, batch.written))
-        newest = (entry for one in services for entry in entries_of(self._memory, one)[-1:])
+        newest = (
+            entry for service in services for entry in entries_of(self._memory, service)[-1:]
+        )
         return not batch.is_of_stack and any(entry.by is Writer.UNDO for entry in newest)
 
     def _open_batch(self, app: str) -> _Batch | None:

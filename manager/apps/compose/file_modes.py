@@ -91,8 +91,8 @@ def with_file_modes(
     container = _container(spec)
     changed = {
         section: tuple(
-            replace(one, file=wanted.get((section, one.file.name), one.file))
-            for one in getattr(container, section)
+            replace(reference, file=wanted.get((section, reference.file.name), reference.file))
+            for reference in getattr(container, section)
         )
         for section in ("secrets", "configs")
     }

@@ -42,7 +42,10 @@ def adopted_history(view: View, app: str) -> History:
         versions=(),
         ledger=replace(ledger, versions=known),
         live=current_specs(view, app),
-        journals={one.spec.name: entries_of(view, one) for one in view.services_of_app(app)},
+        journals={
+            service.spec.name: entries_of(view, service)
+            for service in view.services_of_app(app)
+        },
     )
     if len(known) == len(versions):
         return replace(history, versions=tuple(versions))
@@ -121,7 +124,7 @@ def _guessed_facts(earlier: History, version: AppVersion) -> VersionFacts:
             behind = earlier.facts(same[-1]).behind
         elif (last := earlier.last_release_change()).state is not VersionState.DEPLOYED:
             behind = tuple(
-                n for n, one in earlier.release(last).items() if releases.get(n) != one
+                n for n, service in earlier.release(last).items() if releases.get(n) != service
             )
     return VersionFacts(
         created_at=version.created_at,

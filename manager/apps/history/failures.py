@@ -30,7 +30,9 @@ def apps_with_failures(view: View, only: str = "") -> list[str]:
         if any(entry.outcome is Outcome.FAILED for entry in journal.entries)
     )
     versions = (
-        one for one in view.all_keyed(AppVersion, only) if one.state is VersionState.FAILED
+        version
+        for version in view.all_keyed(AppVersion, only)
+        if version.state is VersionState.FAILED
     )
     records = (*journals, *versions, *view.all_keyed(VersionFailure, only))
     return sorted({record.id.split("/")[1] for record in records})

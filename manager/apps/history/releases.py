@@ -144,9 +144,9 @@ class History(Struct, frozen=True, kw_only=True):
         earlier = (other for other in specs if spec_digest(other) not in failed)
         return next(
             (
-                one
-                for one in (spec, *earlier)
-                if not any(is_same_spec(one, other) for other in doubtful)
+                known_spec
+                for known_spec in (spec, *earlier)
+                if not any(is_same_spec(known_spec, other) for other in doubtful)
             ),
             spec,
         )
@@ -238,7 +238,10 @@ class History(Struct, frozen=True, kw_only=True):
             facts = replace(facts, behind=())
         if self.numbered(version.number) == version and facts in (None, self.facts(version)):
             return self
-        versions = {**{one.number: one for one in self.versions}, version.number: version}
+        versions = {
+            **{old.number: old for old in self.versions},
+            version.number: version,
+        }
         known = {**self.ledger.versions, version.number: facts or self.facts(version)}
         return replace(self.with_ledger(versions=known), versions=tuple(versions.values()))
 
@@ -266,7 +269,9 @@ class History(Struct, frozen=True, kw_only=True):
         working = {n: v.number for n in self.live if (v := self.holder(self.working(n)))}
         kept |= {v.number for v in map(self.holder, self.live.values()) if v}
         kept |= {*working.values(), *self.ledger.unanswered.values()}
-        facts = {number: one for number, one in self.ledger.versions.items() if number in kept}
+        facts = {
+            number: known for number, known in self.ledger.versions.items() if number in kept
+        }
         return replace(
             self.with_ledger(versions=facts, working=working),
             versions=tuple(version for version in self.versions if version.number in kept),

@@ -150,9 +150,11 @@ class SettingsChanges:
         for key, content in change.set.items():
             changes += self._content_changes(view, key, content)
         existing = current_secrets(view, self._app)
-        written = (one.object for one in changes)
+        written = (change.object for change in changes)
         ids = {name: secret.id for name, secret in existing.items()} | {
-            one.name: one.id for one in written if isinstance(one, Secret) and not one.replaced
+            secret.name: secret.id
+            for secret in written
+            if isinstance(secret, Secret) and not secret.replaced
         }
         values = {key: ids[secret_name(self._app, key)] for key in change.set}
         entries = self._changed(
@@ -174,7 +176,11 @@ class SettingsChanges:
         )
         check_payload_name(spec.name)
         secret = new_secret(self._sealer, spec, SecretID(self._ids.new()), self._now)
-        named = (one for one in view.secrets() if one.name == spec.name and not one.replaced)
+        named = (
+            secret
+            for secret in view.secrets()
+            if secret.name == spec.name and not secret.replaced
+        )
         # `payload_changes` would accept the right content, and so confirm a guess.
         if any(other.labels.get(APP_LABEL) != self._app for other in named):
             raise InvalidArgument(

@@ -283,7 +283,8 @@ def _not_found(status: int, body: bytes) -> NotFound:
 def credentials_of(app: AppSpec, logins: Mapping[str, RegistryAuth]) -> dict[str, str]:
     """Return for each service the user's login for the registry of its image."""
     return {
-        name: _header(image_registry(one.spec), logins) for name, one in app.services.items()
+        name: _header(image_registry(service.spec), logins)
+        for name, service in app.services.items()
     }
 
 

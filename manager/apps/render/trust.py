@@ -101,7 +101,7 @@ def prepared_changes(
     uses = refresher.finder.of(old, result.spec)
     kept = refresher.settings.kept(result.spec.name)
     entries = dict(refresher.settings.stored.variables)
-    entries |= {key.name: one.entry for key, one in kept.items() if key.kind == VARIABLE}
+    entries |= {key.name: source.entry for key, source in kept.items() if key.kind == VARIABLE}
     changed = refresher.changed_names(old, result.source, uses)
     new = refresher.changed_names(running or ServiceSource(), result.source, uses)
     naming, choosing = uses.other | uses.at_deploy, uses.choosing_secrets
@@ -116,9 +116,9 @@ def prepared_changes(
                 name in choosing,
             )
     before = refresher.finder.of(running or ServiceSource(), result.spec)
-    for key, one in kept.items():
+    for key, source in kept.items():
         is_new = key.name in (naming & changed) - before.other - before.at_deploy
-        if key.kind == VARIABLE and is_new and not one.has_author:
+        if key.kind == VARIABLE and is_new and not source.has_author:
             yield Prepared(_of_unknown_author(key))
     if (project := old.project).by_deployer and naming & changed:
         yield Prepared(

@@ -111,9 +111,9 @@ def _file_content(
 ) -> bytes | str | None:
     """Return the password, or without `sealer` its ID. None if only a node can read it."""
     container = container_of(spec)
-    for one in container.secrets:
-        is_file = one.file and posixpath.join("/run/secrets", one.file.name) == path
-        if is_file and (secret := view.secret(SecretID(one.secret_id))):
+    for reference in container.secrets:
+        is_file = reference.file and posixpath.join("/run/secrets", reference.file.name) == path
+        if is_file and (secret := view.secret(SecretID(reference.secret_id))):
             return secret_bytes(sealer, secret).rstrip(b"\n") if sealer else secret.id
     for other in container.configs:
         is_file = other.file and posixpath.join("/", other.file.name) == path

@@ -103,7 +103,7 @@ async def _volumes_of(
     """List a node's matching volumes; None if the node does not respond."""
     if not counts_as_ready(view, node):
         return None
-    patterns = [f"^{re.escape(each.source.partition('{{')[0])}" for each in declared]
+    patterns = [f"^{re.escape(mount.source.partition('{{')[0])}" for mount in declared]
     found: list[ListedVolume] = []
     try:
         async with awake_timeout(_ANSWER_SECONDS):

@@ -65,9 +65,9 @@ class WritableBindAdvice:
 
         Not for directories: many images write generated settings into theirs.
         """
-        files = {one.bind.path for one in self._binds if _looks_read_only(one)}
+        files = {writable.bind.path for writable in self._binds if _looks_read_only(writable)}
         if paths := _paths(
-            one for one in self._binds if _is_pinned_only_by(one.service, files)
+            writable for writable in self._binds if _is_pinned_only_by(writable.service, files)
         ):
             yield (
                 f"a writable bind pins its service to one node. If the app only reads {paths},"
@@ -75,10 +75,12 @@ class WritableBindAdvice:
             )
 
     def warnings(self) -> Iterator[str]:
-        incoming = [one for one in self._binds if one.is_named(_INCOMING)]
-        taken = {one.bind.path for one in incoming}
+        incoming = [writable for writable in self._binds if writable.is_named(_INCOMING)]
+        taken = {writable.bind.path for writable in incoming}
         outgoing = [
-            one for one in self._binds if one.is_named(_OUTGOING) and one.bind.path not in taken
+            writable
+            for writable in self._binds
+            if writable.is_named(_OUTGOING) and writable.bind.path not in taken
         ]
         if incoming:
             yield (
@@ -117,4 +119,4 @@ def _is_pinned_only_by(service: AppService, paths: Collection[str]) -> bool:
 
 
 def _paths(binds: Iterable[_Writable]) -> str:
-    return first_names(sorted({one.bind.path for one in binds}), _NAMED)
+    return first_names(sorted({writable.bind.path for writable in binds}), _NAMED)

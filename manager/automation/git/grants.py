@@ -75,7 +75,9 @@ def changing(
     by_key = {grant.key: grant for grant in (*kept, *added)}
     _check_count(len(by_key))
     logins = stored_logins(sealer, held) | _new_logins(added, request)
-    logins = {name: one for name, one in logins.items() if (GrantKind.LOGIN, name) in by_key}
+    logins = {
+        name: login for name, login in logins.items() if (GrantKind.LOGIN, name) in by_key
+    }
     if held is None or logins != stored_logins(sealer, held):
         sealed = sealer.seal(msgspec.json.encode(logins), record.id) if logins else b""
         record = replace(record, sealed=sealed)

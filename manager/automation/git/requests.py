@@ -307,7 +307,7 @@ class SourceRequests:
         def decide() -> tuple[Group, Notices]:
             view, expires = self._memory, self._clock.now() + LIFETIME
             changes: list[Change] = [Delete(existing_source(view, app))]
-            changes += (one for b in branches_of(view, app) for one in deletion(view, b))
+            changes += (change for b in branches_of(view, app) for change in deletion(view, b))
             kept = [r for r in reviews_of(view, app) if r.expires is None and not r.is_ending]
             changes += (Update(replace(review, expires=expires)) for review in kept)
             notice = (

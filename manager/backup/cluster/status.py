@@ -41,7 +41,7 @@ def overdue(view: View, now: datetime) -> str:
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
         due = _owed_at(view, schedule)
         images = (view.keyed(ImageBackup, SCHEDULED), verification_of(view))
-        busy_until = [each.busy_until for each in images if each and each.busy_until]
+        busy_until = [status.busy_until for status in images if status and status.busy_until]
         saved = view.keyed(LastBackup, SCHEDULED)
         if busy_until and saved is not None and saved.updated_at >= due:
             due = next_time(schedule.spec.cron, saved.updated_at)  # it did not wait for images

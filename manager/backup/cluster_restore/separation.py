@@ -251,7 +251,7 @@ def _must_be_built(view: View, service: Service) -> bool:
     review = view.keyed(ReviewApp, app_of(service.spec.labels))
     if review is None or review.expires is None:
         return False
-    specs = (one.spec for one in view.services_of_app(review.own_name))
+    specs = (service.spec for service in view.services_of_app(review.own_name))
     return any(image.is_from_deploy for spec in specs for image in images_of(spec))
 
 

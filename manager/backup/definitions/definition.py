@@ -176,7 +176,9 @@ def read_definition(view: View, sealer: Sealer, app: str) -> AppDefinition:
             configs=payloads.other_contents("config", spec),
         )
         services[name] = _with_records(view, sealer, service)
-    used = {reference for one in services.values() for reference in references_of(one.spec)}
+    used = {
+        reference for service in services.values() for reference in references_of(service.spec)
+    }
     origin, withheld = view.keyed(AppOrigin, app), recorded(view, app)
     return AppDefinition(
         app=app,
@@ -221,7 +223,9 @@ def _volumes(
     view: View, app: str, specs: Mapping[str, ServiceSpec]
 ) -> tuple[DefinedVolume, ...]:
     """Return the app's volumes, except those that only a spec outside `specs` uses."""
-    live = {name for one in view.services_of_app(app) for name in named_volumes(one.spec)}
+    live = {
+        name for service in view.services_of_app(app) for name in named_volumes(service.spec)
+    }
     unused = live.difference(*map(named_volumes, specs.values()))
     return tuple(
         DefinedVolume(

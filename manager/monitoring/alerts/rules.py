@@ -112,7 +112,9 @@ class Tracker:
     ) -> None:
         """Advance the timers. A cause that starts with one of `unknown` is never gone."""
         self.problems = {p.id: p for p in problems if is_alerted(p)}
-        firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
+        firing = {
+            alert.cause: alert for alert in self.alerts.values() if alert.resolved_at is None
+        }
         suffering = {
             name
             for problem in self.problems.values()

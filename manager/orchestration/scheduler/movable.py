@@ -50,8 +50,8 @@ def may_move(view: View, service: Service, tasks: Sequence[Task]) -> bool:
 def moves_unnoticed(view: View, service: Service) -> bool:
     """Whether a move costs no request and no file, also of the service's sidecars."""
     return all(
-        moves_start_first(one.spec) and not _writes_files(view, one)
-        for one in (service, *linked_services(view, service.spec))
+        moves_start_first(member.spec) and not _writes_files(view, member)
+        for member in (service, *linked_services(view, service.spec))
     )
 
 

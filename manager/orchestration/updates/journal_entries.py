@@ -64,7 +64,9 @@ def spec_of(
 
 def working_spec(view: View, service: Service, entries: Entries) -> ServiceSpec | None:
     """Return the last spec that worked."""
-    entry = next((one for one in reversed(entries) if one.outcome is Outcome.WORKED), None)
+    entry = next(
+        (entry for entry in reversed(entries) if entry.outcome is Outcome.WORKED), None
+    )
     spec = spec_of(view, service, entries, entry) if entry is not None else None
     return spec or (ledger_working(view, service) if entries else None)
 
@@ -216,7 +218,9 @@ def last_version(view: View, app: str) -> int:
 def newest_version(view: View, app: str) -> int:
     """Return the last version's number, or that of the clients' unstored one."""
     last = last_version(view, app)
-    journals = (view.keyed(SpecJournal, journal_key(one)) for one in view.services_of_app(app))
+    journals = (
+        view.keyed(SpecJournal, journal_key(service)) for service in view.services_of_app(app)
+    )
     entries = (entry for journal in filter(None, journals) for entry in journal.entries[-2:])
     return last + any(entry.app_version == last + 1 for entry in entries)
 

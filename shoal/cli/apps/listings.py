@@ -68,8 +68,10 @@ def print_services(services: Iterable[ServiceStatus]) -> None:
 
 
 def print_plan(plan: Plan) -> None:
-    rows = [(one.kind, one.name, one.action, _effects(one)) for one in plan.changes]
-    rows += [("volume", one.name, one.action, one.details) for one in plan.volumes]
+    rows = [
+        (change.kind, change.name, change.action, _effects(change)) for change in plan.changes
+    ]
+    rows += [("volume", volume.name, volume.action, volume.details) for volume in plan.volumes]
     rows.sort(key=lambda row: row[0] == "service")
     print_table(("KIND", "NAME", "ACTION", "DETAILS"), rows)
 

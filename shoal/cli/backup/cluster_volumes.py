@@ -220,7 +220,9 @@ async def _copies(
     copies = [volume for volume in known if volume.name == name and volume.hostname]
     if not copies and not arguments.node and any(volume.hostname for volume in known):
         app = current_app(arguments)
-        keys = (one.name.removeprefix(f"{app}_") for one in known if app and one.app == app)
+        keys = (
+            volume.name.removeprefix(f"{app}_") for volume in known if app and volume.app == app
+        )
         sentence = f"no such volume on any node: {name}; see `shoal volume ls`"
         raise NotFound(with_suggestion(sentence, name, keys))
     # COMPAT(peer 0.1): No copies are known under 0.1, just as on a worker.

@@ -60,7 +60,8 @@ async def _wait_for_each(
         volumes = {(v.app, v.volume, v.node): v for v in status.volumes if matters(v)}
         done |= {key for key, volume in volumes.items() if not volume.is_busy}
         apps = {
-            (one.app, f"the definition of {one.app}", ""): one for one in status.definitions
+            (definition.app, f"the definition of {definition.app}", ""): definition
+            for definition in status.definitions
         }
         done |= {key for key, definition in apps.items() if not definition.is_busy}
         if not (busy := sorted({key[1] for key in {*volumes, *apps} - done})):

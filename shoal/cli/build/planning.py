@@ -122,7 +122,9 @@ class _Planner:
                         f"{other} is not a service with `build`: name an image as"
                         " docker-image://NAME"
                     )
-                    built = (key for key, one in self._services.items() if "build" in one)
+                    built = (
+                        key for key, service in self._services.items() if "build" in service
+                    )
                     raise WrongValue(
                         ("services", name, "build", "additional_contexts"),
                         with_suggestion(sentence, other, built),

@@ -91,7 +91,11 @@ def with_managers(login: SavedLogin, state: SwarmState) -> SavedLogin:
     contacts = sorted(set(filter(_is_usable, state.manager_contacts.values())))
     if not (contacts and state.has_quorum and state.cluster.key == login.cluster_id):
         return login
-    kept = (one for one in login.addresses if one in contacts or one not in login.contacts)
+    kept = (
+        address
+        for address in login.addresses
+        if address in contacts or address not in login.contacts
+    )
     return replace(login, addresses=list(dict.fromkeys((*kept, *contacts))), contacts=contacts)
 
 

@@ -164,7 +164,9 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
     clusters = readable_clusters().clusters
     saved = saved or next((c for c in clusters if ids & {n.node_id for n in c.nodes}), None)
     if saved is not None:
-        hosts += await _reach_saved(stack, saved, hosts, {each.url for each in endpoints}, key)
+        hosts += await _reach_saved(
+            stack, saved, hosts, {endpoint.url for endpoint in endpoints}, key
+        )
     if (first := next((host for host in hosts if host.is_manager), None)) is None:
         for host in hosts:
             check_not_refused(host.state)

@@ -220,7 +220,7 @@ def _login_advice(work: DeployCommit) -> str:
 
 def _failure(error: ClusterError, work: DeployCommit) -> Failed:
     # A new leader replaces the job's token.
-    lost_token = any(isinstance(one, Unauthenticated) for one in (error, error.__cause__))
+    lost_token = any(isinstance(cause, Unauthenticated) for cause in (error, error.__cause__))
     message = with_login_advice(str(error), _login_advice(work))
     return Failed(message=message, is_temporary=lost_token or is_temporary(error))
 

@@ -79,7 +79,9 @@ async def _read_facts(client: Client, stacks: list[str]) -> AppFacts:
     services = (service for app in apps for service in app.services)
     return AppFacts(
         depends_on={app.name: await _dependencies(client, app.name) for app in apps},
-        stopped={one.id for one in services if one.state in ("stopped", "stopping")},
+        stopped={
+            service.id for service in services if service.state in ("stopped", "stopping")
+        },
         volumes=await read_volumes(client),
     )
 

@@ -184,7 +184,7 @@ async def _move_back(
         finished = {name for plan in plans for name in plan.finished}
         started = [member for member in members if member.name not in finished]
         await wait_until_running(clusters.swarm, started, arguments.timeout)
-        print(f"Back in the Swarm: {', '.join(one.name for one in members)}")
+        print(f"Back in the Swarm: {', '.join(member.name for member in members)}")
 
 
 async def _plan_back(

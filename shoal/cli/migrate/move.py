@@ -114,7 +114,7 @@ class Mover(Struct, frozen=True, kw_only=True):
                 " failed services in Shoal for debugging"
             ) from error
         await services.set_phase(swarm, pending, Phase.MOVED)
-        print(f"Moved {', '.join(one.name for one in pending)}", flush=True)
+        print(f"Moved {', '.join(service.name for service in pending)}", flush=True)
 
     async def _stop_and_copy(self, survey: Survey, group: Group) -> None:
         swarm = self.clusters.swarm

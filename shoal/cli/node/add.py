@@ -102,7 +102,7 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
         if arguments.replace is not None and not strangers:
             named, known = arguments.replace.strip(), list(nodes.values())
             replacements = plan_replacements(recruits, known, named, arguments.role, cluster_id)
-        lost = [each.lost for each in replacements if each.lost]
+        lost = [replacement.lost for replacement in replacements if replacement.lost]
         kept = [node for node in nodes.values() if node not in lost]
         new = [recruit for recruit in recruits if not recruit.is_node]
         applicants = [recruit.applicant(has_mesh=has_mesh) for recruit in new]

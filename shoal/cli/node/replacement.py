@@ -136,7 +136,9 @@ async def take_places(
     progress: HostProgress,
 ) -> None:
     """Finish the replacements, whose hosts have joined."""
-    ids = [(await swarm_state(each.recruit.client)).node_id for each in replacements]
+    ids = [
+        (await swarm_state(replacement.recruit.client)).node_id for replacement in replacements
+    ]
     try:
         for step in (_copy_labels, _remove_lost, _take_role):
             for replacement, node_id in zip(replacements, ids, strict=True):

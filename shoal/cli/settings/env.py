@@ -194,7 +194,9 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
             ),
         )
         if names := [
-            one.name for one in variables if one.value != (one.value and printable(one.value))
+            variable.name
+            for variable in variables
+            if variable.value != (variable.value and printable(variable.value))
         ]:
             say(f"The table does not show the exact value of {', '.join(names)}: add --json.")
         explain_failed(variables)

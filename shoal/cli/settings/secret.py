@@ -81,8 +81,12 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         say(f"{app} has no stored secrets. Add one with `{command}`.")
     else:
         rows = (
-            (one.name, services_text(one, is_review=arguments.review), ago(one.updated_at, now))
-            for one in secrets
+            (
+                secret.name,
+                services_text(secret, is_review=arguments.review),
+                ago(secret.updated_at, now),
+            )
+            for secret in secrets
         )
         print_table(("NAME", "SERVICES", "UPDATED"), rows)
         explain_failed(secrets)

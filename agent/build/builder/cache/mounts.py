@@ -245,7 +245,7 @@ class CacheMounts:
 
     async def trim(self, kind: str, count: int, age: timedelta) -> None:
         """Keep at most `count` caches of a kind, and remove those unused for `age`."""
-        caches = [each for each in self._caches.values() if each.record.kind == kind]
+        caches = [cache for cache in self._caches.values() if cache.record.kind == kind]
         caches.sort(key=lambda each: each.record.last_used_at, reverse=True)
         for number, cache in enumerate(caches):
             if number >= count or cache.record.last_used_at < self._clock.now() - age:

@@ -11,7 +11,7 @@ SHM_SIZE = 64 << 20
 TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")
 _FLAGS = ("exec", "suid", "dev", "atime", "diratime", "relatime", "strictatime", "mand")
 _PAIRS = (("ro", "rw"), ("sync", "async"), *((flag, f"no{flag}") for flag in _FLAGS))
-_OPPOSITES = dict(_PAIRS) | {other: one for one, other in _PAIRS}
+_OPPOSITES = dict(_PAIRS) | {other: first for first, other in _PAIRS}
 _PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
 
 

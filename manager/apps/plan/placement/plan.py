@@ -135,9 +135,12 @@ def _socket_lines(members: Sequence[Member]) -> Iterator[PathLine]:
 def _with_members(plan: DeployPlan, reports: Sequence[MemberReport]) -> DeployPlan:
     return replace(
         plan,
-        notices=(*plan.notices, *(one.notice() for one in reports if one.is_changed)),
-        details=(*plan.details, *(one.notice() for one in reports if not one.is_changed)),
-        warnings=(*plan.warnings, *filter(None, (one.warning() for one in reports))),
+        notices=(*plan.notices, *(report.notice() for report in reports if report.is_changed)),
+        details=(
+            *plan.details,
+            *(report.notice() for report in reports if not report.is_changed),
+        ),
+        warnings=(*plan.warnings, *filter(None, (report.warning() for report in reports))),
     )
 
 

@@ -61,7 +61,9 @@ def aborted(verdict: Verdict) -> Verdict:
     own = [failures[canary.service] for canary in canaries if canary.service in failures]
     if not own or not all(failure.rolled_back for failure in own):
         return verdict
-    if any(parse_cause(one.message).kind is Why.NOT_PROMOTED for one in verdict.failures):
+    if any(
+        parse_cause(failure.message).kind is Why.NOT_PROMOTED for failure in verdict.failures
+    ):
         return verdict
     app, current = verdict.status.name, verdict.status.version
     rest = f"{app} is at version {current}"

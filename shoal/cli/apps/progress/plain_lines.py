@@ -83,5 +83,5 @@ def _line(rows: Sequence[Progress]) -> str:
     row = rows[0]
     if len(rows) > 1:
         kind = f"{row.kind}s" if row.kind == "service" else row.kind
-        row = replace(row, kind=kind, name=first_names([each.name for each in rows], _NAMED))
+        row = replace(row, kind=kind, name=first_names([part.name for part in rows], _NAMED))
     return f" {subject(row)}  {row.state}  {row.detail}"

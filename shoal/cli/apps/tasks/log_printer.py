@@ -233,7 +233,9 @@ class LogPrinter:
             return True
         whole = [source for source in sources if not source.replica]
         if any(
-            replica.startswith(f"{each.name}.") for source in whole for each in source.services
+            replica.startswith(f"{service.name}.")
+            for source in whole
+            for service in source.services
         ):
             return True
         keys = (source.replica.partition(".")[0] for source in sources if source.replica)

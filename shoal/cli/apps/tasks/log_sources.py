@@ -110,6 +110,8 @@ def _removed_meanings(name: str, selected_app: str) -> Iterator[LogSource]:
 
 async def _near_service(client: Client, selected_app: str, name: str) -> str:
     """Suggest the service that a word was meant to be, as it has to be typed."""
-    apps = {app.name: [each.name for each in app.services] for app in await list_apps(client)}
+    apps = {
+        app.name: [service.name for service in app.services] for app in await list_apps(client)
+    }
     of_others = (did_you_mean(name, keys, f"{other}/") for other, keys in apps.items())
     return did_you_mean(name, apps.get(selected_app, ())) or next(filter(None, of_others), "")

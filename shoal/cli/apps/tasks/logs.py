@@ -141,7 +141,9 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
     if not (sources := [source for source in found if source is not None]):
         return 0
     removed = [source for source in sources if not source.services]
-    if len(sources) > 1 and (app := next((each.app for each in removed if each.is_app), "")):
+    if len(sources) > 1 and (
+        app := next((removal.app for removal in removed if removal.is_app), "")
+    ):
         raise InvalidArgument(f"app {app} was removed: read its logs with a command of its own")
     is_over = len(removed) == len(sources)
     arguments.all = arguments.all or bool(removed)
