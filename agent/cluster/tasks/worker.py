@@ -237,7 +237,10 @@ class Worker:
             self._proxies.update(assignments)
 
     async def _save_and_catch_up(self) -> None:
-        """Write the journal, and run what has waited for it, unless later assignments run."""
+        """Write the journal, and then run the assignments that waited for that write.
+
+        They are skipped if newer assignments have begun to run meanwhile.
+        """
         await self._wait_for_writer()  # assignments may be postponed during this wait
         postponed = self._postponed
         running = self._running

@@ -231,7 +231,10 @@ class EngineController:
 
     @asynccontextmanager
     async def _watched(self, container: Container) -> AsyncIterator[None]:
-        """Handle the container's end in a step: raise `Crashed`, or free the task's files."""
+        """Handle a container that ends during the block.
+
+        Raise `Crashed` if it has crashed. Otherwise free the task's files.
+        """
         try:
             with self.failures.counted(container, self._task.container.image):
                 yield
@@ -290,7 +293,10 @@ class EngineController:
         report_delay(_delays(container))
 
     async def _check_health(self, container: Container) -> None:
-        """Stop the container and fail the task if it is unhealthy, or report it if spared."""
+        """Stop an unhealthy container and fail its task.
+
+        If the task is to keep running although it is unhealthy, only report its health.
+        """
         health = container.health
         is_spared = self._is_spared(container)
         if _is_unhealthy(container):

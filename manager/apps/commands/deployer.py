@@ -109,7 +109,7 @@ Announce = Callable[[str], Awaitable[None]]
 
 
 async def unheard(notice: str) -> None:
-    """Stand in for the client of a change that nobody follows, such as a scheduled update."""
+    """Discard a notice. For changes that no client follows, such as a scheduled update."""
     del notice
 
 
@@ -205,7 +205,11 @@ class Deployer:
             await asyncio.sleep(1)
 
     async def _with_options_checked(self, app: AppSpec, *, refuses: bool) -> AppSpec:
-        """Check volume options. Rollbacks and existing mismatches only get a notice."""
+        """Check the options of the app's volumes against those of the existing volumes.
+
+        With `refuses`, a new mismatch is an error. Otherwise it only gets a notice, as in a
+        rollback, and so does a mismatch that the app had before.
+        """
         specs = (service.spec for service in app.services.values())
         found = await changed_volumes(self._memory, specs, self._ask_agent)
         if refusals := [change.sentence for change in found if change.is_new and refuses]:
@@ -229,7 +233,10 @@ class Deployer:
         )
 
     async def note_failed_deploy(self, app: str) -> None:
-        """Note a deploy that failed without a version, so that no rollback undoes another."""
+        """Record a deploy that failed before it created a version.
+
+        Without that record, a rollback after the failure would undo the previous deploy.
+        """
 
         def decide() -> tuple[Group, None]:
             history = read_history(self._memory, app)
@@ -299,7 +306,7 @@ class Deployer:
         return Follower(self._operations, self._ask_agent, app, rollout.app_version)
 
     async def repeated(self, app: str, request_id: str) -> Follower | None:
-        """Return a follower of the rollout that this request has begun before, if it has."""
+        """Return a follower of the rollout that an earlier try of this request began."""
         if len(request_id) > _REQUEST_ID_LENGTH:
             raise InvalidArgument(
                 f"RequestId: give at most {_REQUEST_ID_LENGTH} characters", field="RequestId"
@@ -319,7 +326,8 @@ class Deployer:
         """Start a deploy: validate it, and store its rollout and all objects but services.
 
         `patience` is how many seconds a service may make no progress; 0 uses the defaults.
-        `announce` gets the notices of downtime before the first write. The follower has none.
+        `announce` gets the notices of downtime before the first write, so the returned follower
+        does not repeat them.
         """
         patience_of(patience)
         if follower := await self.repeated(intent.app.name, intent.request_id):
@@ -336,7 +344,7 @@ class Deployer:
         return follower
 
     async def scale(self, app: str, request: ScaleRequest) -> ScaleWatch:
-        """Write other replicas at once, beside any rollout."""
+        """Change the number of replicas at once, even while a rollout is in progress."""
         timeout = patience_of(request.timeout)
         await self._operations.barrier.wait()
         intent = scale_intent(self._memory, app, request)
@@ -446,7 +454,11 @@ class Deployer:
 
 
 def _databases_to_upgrade(intent: Deploy) -> list[str]:
-    """`--upgrade-data` asks for PostgreSQL's new image, because no update converts the data."""
+    """Return the services that may be PostgreSQL, if the deploy has `--upgrade-data`.
+
+    That flag asks for their newest image, which an update leaves out because it does not
+    convert the data.
+    """
     services = intent.app.services.items() if intent.upgrade_data else ()
     return [name for name, service in services if may_be_postgres(container_of(service.spec))]
 

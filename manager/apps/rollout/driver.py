@@ -65,7 +65,7 @@ class Driver:
         self._shell: Shell | None = None
 
     async def run(self) -> None:
-        """Return once the rollout has ended, or is no longer this manager's."""
+        """Return once the rollout has ended, or this manager is no longer in charge of it."""
         with acting_as(self._rollout.caller):
             try:
                 async with alongside(self._urls.find()):
@@ -97,7 +97,7 @@ class Driver:
         return (wake_at - self._clock.now()).total_seconds() if wake_at else None
 
     async def advance(self) -> float:
-        """Go on as far as possible, and store the states. Return the seconds to rest."""
+        """Advance the rollout, and store its state. Return the seconds until the next call."""
         # a partitioned manager must not decide the outcome
         await self._operations.barrier.wait()
         self._writer.check_current()

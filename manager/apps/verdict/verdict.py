@@ -102,7 +102,7 @@ class Waiting(_Found, frozen=True, kw_only=True):
 
 
 class Failed(_Found, frozen=True, kw_only=True):
-    """With a `slow_task`, the caller only leaves: that task may yet get ready."""
+    """The wait has failed. With a `slow_task`, only the wait ends: the task may get ready."""
 
     trouble: Trouble
     slow_task: Task | None = None
@@ -112,7 +112,10 @@ ServiceVerdict = Working | Waiting | Failed
 
 
 def new_watch(view: View, service: Service, now: datetime, before: int | None = None) -> Watch:
-    """Begin to watch a service. A late watch gets the `spec_version` `before` the write."""
+    """Begin to watch a service.
+
+    If the service has been written already, `before` is its `spec_version` before that write.
+    """
     last = service.spec_version if before is None else before
     tasks = [task for task in view.tasks_of_service(service.id) if task.spec_version <= last]
     exited = (task for task in tasks if task.status.state in EXITED)
@@ -128,7 +131,7 @@ def new_watch(view: View, service: Service, now: datetime, before: int | None = 
 def verdict(
     view: View, service: Service, earlier: Watch | None, policy: Policy, alarm: Alarm
 ) -> ServiceVerdict:
-    """Judge a service at the time of `alarm`, which learns when the verdict may change."""
+    """Judge a service at `alarm.now`, and tell `alarm` when the verdict may change."""
     if policy.ignores_paused_update and update_state(service) in PAUSED:
         service = replace(service, update_status=None)
     tasks = readiness_of(view, service)
@@ -171,7 +174,7 @@ def verdict(
 def _begun(
     view: View, service: Service, watch: Watch | None, policy: Policy, alarm: Alarm
 ) -> Watch:
-    """Return the watch to go on with, with the fields that the policy needs."""
+    """Return the watch, or a new one after a change of the spec, set up for the policy."""
     began_at = watch.began_at if watch is not None else None
     is_outdated = watch is not None and watch.spec_version not in (None, service.spec_version)
     if watch is None or is_outdated:
@@ -206,7 +209,11 @@ def _with_tasks(
 def _with_crashes(
     view: View, service: Service, watch: Watch, crashed: Sequence[Task]
 ) -> tuple[tuple[TaskID, str], ...]:
-    """Add exits to a watch. One that does not count has no slot, and goes with its task."""
+    """Return the watch's exits with the new ones, as pairs of task and slot.
+
+    An exit that does not count as a crash has an empty slot, and is dropped when its task is
+    deleted.
+    """
     counted = {task.id for task in counted_exits(view, service, crashed)}
     kept = ((task, slot) for task, slot in watch.crashes if slot or view.task(task))
     added = ((t.id, str(slot_key_of(t)) if t.id in counted else "") for t in crashed)
@@ -245,7 +252,10 @@ def _is_settled(
 
 
 def _old_task_serves(view: View, tasks: Readiness) -> bool:
-    """The update is complete before the sidecars have followed, but the requests move after."""
+    """Whether an old task still gets the requests, because the new sidecars are not ready.
+
+    The update counts as complete before that.
+    """
     return any(awaits_sidecars(view, task) for task in tasks.running)
 
 
@@ -267,7 +277,7 @@ def _may_be_setup(view: View, service: Service, now: datetime) -> bool:
 def _has_enough(
     view: View, service: Service, tasks: Readiness, policy: Policy, alarm: Alarm
 ) -> bool:
-    """Whether enough tasks of any spec run, beside an update.
+    """Whether enough tasks of any spec run while an update is in progress or paused.
 
     Once a task of the new spec has crashed, the others count only after the monitor period.
     """
@@ -283,7 +293,7 @@ def _has_enough(
 
 
 def _wait(view: View, service: Service, tasks: Readiness, policy: Policy, alarm: Alarm) -> Wait:
-    """Explain a wait that the state of a task does not explain, once it is not a short one."""
+    """Return the reason of a long wait, where the states of the tasks do not show it."""
     if tasks.lacks_nodes:
         return Wait(f"waiting for a node: {NO_NODE}")
     if tasks.coming:
@@ -315,13 +325,13 @@ def _is_pulling(tasks: Readiness, alarm: Alarm) -> bool:
 
 
 def slow_task_of(view: View, service: Service) -> Task | None:
-    """Return a task that may be migrating data, or waits to; one with an error first."""
+    """Return a task that may be migrating data or waits to do so. Prefer one with an error."""
     slow = (t for t in view.tasks_of_service(service.id) if has_no_time_limit(view, t))
     return min(slow, key=lambda task: (not task.status.err, task.id), default=None)
 
 
 def _awaited_slow_task(view: View, service: Service, tasks: Readiness) -> Task | None:
-    """Return the service's own slow task, or that of a dependency which excuses its exits."""
+    """Return the service's slow task, or a slow dependency that explains its exits."""
     imports = awaited_imports(view, service) if tasks.crashed else ()
     late_first = sorted(imports, key=lambda task: (not task.status.err, task.id))
     return slow_task_of(view, service) or next(iter(late_first), None)
@@ -390,7 +400,7 @@ def _awaits_import(view: View, service: Service, alarm: Alarm) -> bool:
 def _is_excused(
     view: View, service: Service, tasks: Readiness, watch: Watch, alarm: Alarm
 ) -> bool:
-    """Whether the tasks wait for something that has a limit of its own, or must have none."""
+    """Whether the timeout pauses: the tasks' wait has its own limit, or must have none."""
     if not update_rule(service.spec).strict and (
         any(has_no_time_limit(view, task) for task in tasks.coming)
         or (watch.crashes and _awaits_import(view, service, alarm))

@@ -155,7 +155,7 @@ class SchedulingPass:
             yield from self._schedule_in_free_room(others)
 
     def _schedule_in_free_room(self, tasks: Sequence[Task]) -> Iterable[Group]:
-        """A task that starts only after its predecessor's end may take that one's room."""
+        """Place tasks. One that starts after its predecessor stops may use its resources."""
         service = tasks[0].service_id
         pairs = [(task, kept_predecessor(self._view, task)) for task in tasks]
         assigned = (*self._assigned.get(service, ()), *self._choices.reserved.tasks_of(service))
@@ -175,7 +175,7 @@ class SchedulingPass:
             yield from self._schedule(others, counts.per_node)
 
     def _schedule_successor(self, task: Task, counts: ReplicaCounts) -> Iterable[Group]:
-        """Place one task, which its slot's old tasks do not keep from their nodes."""
+        """Place one task, without counting the tasks that it replaces on their nodes."""
         counts.per_node.subtract(counts.replaced_by(task))
         groups = list(self._schedule([task], counts.per_node))
         if not assigned_nodes(groups, [task]):
@@ -415,7 +415,7 @@ class SchedulingPass:
         return rank
 
     def _is_planned(self, task: Task) -> bool:
-        """Whether a dry run has named the task's node, as that of a new volume.
+        """Whether a dry run has told the user the task's node, as the node of a new volume.
 
         The choice then must not depend on the order in which the app's tasks are placed.
         """

@@ -196,7 +196,10 @@ class _Ranking(Struct, frozen=True):
         )
 
     def lost(self, living: Sequence[Task]) -> Task | None:
-        """Return the started task that could stay if its node returned, unless another runs."""
+        """Return the started task that is lost with its node, unless another task runs.
+
+        Only a task that could stay if its node returned counts.
+        """
         if any(is_running(self.view, task) for task in living):
             return None
         return min(

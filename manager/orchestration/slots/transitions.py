@@ -368,7 +368,10 @@ def _retry_update(make: TaskMaker, slot: Slot, old: Task) -> Group:
 
 
 def _stand_by(make: TaskMaker, old: Task, new: Task) -> tuple[Update, ...]:
-    """So a release that exits soon after its start cannot take the whole service down."""
+    """Keep the old task running for `STANDBY` beside the new one, and then stop it.
+
+    A release that exits soon after its start then cannot take the whole service down.
+    """
     if not stands_by(old) or is_in_future(old.updated_at, make.now):
         make.wakes.append(make.now + STANDBY)
         return (_mark(make, old, Why.STANDS_BY().text),)
@@ -411,8 +414,8 @@ def _restart(make: TaskMaker, slot: Slot) -> Group:
 def _due_ends(make: TaskMaker, slot: Slot) -> list[Task]:
     """Return the ended tasks, except those that failed during their own restart delay.
 
-    That delay still applies, or a task whose pull fails would be retried without one. An
-    outdated task is not retried while another task is alive, so it need not wait.
+    That delay still applies, or a task whose pull fails would be retried at once. An outdated
+    task is not retried while another task is alive, so it need not wait.
     """
     return [
         task
@@ -554,7 +557,7 @@ def _cause_of_move(view: View, task: Task) -> Cause:
 
 
 def _has_successor(make: TaskMaker, lost: Task, rest: Slot) -> bool:
-    """A task of an update that was taken back is no successor."""
+    """Whether the lost task has a successor. A task of a cancelled update does not count."""
     wanted = (*rest.living, *rest.ended)
     return any(make.is_outdated(lost) or not make.is_outdated(task) for task in wanted)
 
