@@ -12,6 +12,7 @@ OUTSIDE_APPS = {
     "service_actions.py": "its steps for a service outside apps",
     "floating_ip.py": "the service of keepalived",
     "cluster.py": "the configs and secrets that fill the store",
+    "root_expiry.py": "the rotation of the CA, for which shoal has no command",
     "causes.py": "it takes that command out of a pull error",
     "readers.py": "the roles that commands need",
 }
