@@ -121,7 +121,9 @@ def test_node_reports_the_size_of_a_folder_for_the_progress(cluster, laptop, tmp
     assert asyncio.run(size()) == len(PHOTO) + len("odd") + len("second\n")
 
 
-def test_restore_into_new_app_names_that_app_and_the_way_to_single_files(cluster, laptop):
+def test_restore_into_new_app_names_that_app_and_the_way_to_single_files(
+    cluster, laptop, tmp_path
+):
     restore = (
         "app",
         "restore",
@@ -139,6 +141,9 @@ def test_restore_into_new_app_names_that_app_and_the_way_to_single_files(cluster
         cluster.run("w1", "volume", "rm", "look_photos")
     assert "shoal deploy --app look" in printed
     assert f"shoal cp --backup latest {APP}/{APP}_photos:/PATH ." in printed
+    advised = printed.rpartition("from the backup: shoal ")[2].splitlines()[0]
+    laptop.run(*advised.replace("/PATH", "/2026/note").split()[:-1], str(tmp_path))
+    assert (tmp_path / "note").read_text() == "second\n"
 
 
 def test_deployer_reads_only_what_it_may_restore_and_copy(cluster, laptop, tmp_path):
