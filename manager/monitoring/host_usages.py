@@ -5,7 +5,7 @@ seconds would cost more than everything else.
 """
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import AsyncExitStack
 
 import msgspec
@@ -20,6 +20,7 @@ from shoal.model.api.host_usage import USAGE_SECONDS, HostUsage
 from shoal.model.api.routes.shoal_routes import HOST_USAGE
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
+from shoal.model.objects import NodeSession
 
 _OLD_AGENT_SECONDS = 30.0
 _LONG_SILENCE_SECONDS = 15.0
@@ -41,6 +42,7 @@ class HostUsages:
         self.long_silent: set[NodeID] = set()
         self._silent_since: dict[NodeID, float] = {}
         self._answered: set[NodeID] = set()
+        self._sessions_when_asked: dict[NodeID, NodeSession | None] = {}
         self.have_answered = asyncio.Event()
 
     @property
@@ -61,14 +63,35 @@ class HostUsages:
 
     def _end_silence(self, node: NodeID) -> None:
         self._silent_since.pop(node, None)
+        self._sessions_when_asked.pop(node, None)
         self.silent.discard(node)
         self.long_silent.discard(node)
 
     async def ask(self, *, searches: bool = False) -> None:
         """Query each node once. With `searches`, it first looks for data outside volumes."""
+        await self._ask(self._hosts_to_read(), searches=searches)
+
+    async def ask_reconnected(self, *, searches: bool = False) -> None:
+        """Query the silent nodes that have a new session since they were last asked.
+
+        Otherwise the silence of a restart would still count against a node that is back.
+        """
+        reconnected = [
+            node
+            for node in sorted(self.silent)
+            if self._session_of(node) not in (None, self._sessions_when_asked.get(node))
+        ]
+        await self._ask(reconnected, searches=searches)
+
+    def _session_of(self, identity: NodeID) -> NodeSession | None:
+        node = self._view.node(identity)
+        return node.session if node is not None and node.is_connected else None
+
+    async def _ask(self, nodes: Iterable[NodeID], *, searches: bool) -> None:
         target = HOST_USAGE.path() + ("?search=1" if searches else "")
         async with asyncio.TaskGroup() as group:
-            for node in self._hosts_to_read():
+            for node in nodes:
+                self._sessions_when_asked[node] = self._session_of(node)
                 group.create_task(self._read(node, target), name="host usage")
                 await asyncio.sleep(0)  # setting up TLS takes a millisecond or two
 

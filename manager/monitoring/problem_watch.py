@@ -108,6 +108,8 @@ class ProblemWatch:
         if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
             self._asked_at = now  # first: a short term must not spend all its time waiting
             await self.hosts.ask(searches=self._is_eager)
+        else:
+            await self.hosts.ask_reconnected(searches=self._is_eager)
         return await self.look()
 
     async def follow(self) -> None:
