@@ -3,6 +3,7 @@
 import argparse
 import os
 
+from shoal.cli.apps.progress.display import say
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.docker_config import DockerConfig
@@ -41,14 +42,21 @@ async def check_login(client: Client, registry: str, username: str, password: st
     """Let the cluster try the login, because its nodes will use it."""
     login = {"username": username, "password": password, "serveraddress": registry}
     try:
-        await client.call("POST", REGISTRY_LOGIN.path(), dict, body=login)
+        result = await client.call("POST", REGISTRY_LOGIN.path(), dict, body=login)
     except ClusterError as error:
         raise FailedPrecondition(
             f"nothing was stored, since the login at {registry} has failed: {error}"
         ) from error
+    if result.get("Unchecked"):
+        say(
+            f"warning: {registry} did not ask for the password, so it could not be checked."
+            " If it is wrong, the pull of a private image fails"
+        )
 
 
 async def _log_in(client: Client, arguments: argparse.Namespace) -> int:
+    if not arguments.registry.split("://", 1)[-1].partition("/")[0].strip():
+        raise InvalidArgument("name the registry, such as ghcr.io or docker.io")
     registry = registry_of(arguments.registry.strip()).lower()
     username = arguments.username.strip()
     if not username or ":" in username:

@@ -54,7 +54,10 @@ class RegistryHandlers:
         token = await login(
             _domain(credentials.serveraddress), credentials, self._store.registries
         )
-        return call.json({"Status": "Login Succeeded", "IdentityToken": token})
+        unchecked = {"Unchecked": True} if token is None else {}
+        return call.json(
+            {"Status": "Login Succeeded", "IdentityToken": token or "", **unchecked}
+        )
 
     @handles(docker_routes.IMAGE_SEARCH)
     async def search(self, call: Call) -> web.StreamResponse:

@@ -114,6 +114,11 @@ class Connection:
         self._turns = itertools.count()
         self.refresh_token = ""
 
+    @property
+    def is_authorized(self) -> bool:
+        """Whether an endpoint has asked for credentials, and got them."""
+        return bool(self._authorization)
+
     @asynccontextmanager
     async def ask(self, request: Request) -> AsyncIterator[aiohttp.ClientResponse]:
         """Send a request and yield its successful response.

@@ -7,8 +7,10 @@ from agent.images.registry.errors import RegistryError
 from shoal.model.formats.registry_auth import RegistryAuth
 
 
-async def login(domain: str, auth: RegistryAuth, settings: RegistrySettings) -> str:
+async def login(domain: str, auth: RegistryAuth, settings: RegistrySettings) -> str | None:
     """Log in. Return a token to store in place of the password, or "" if the registry has none.
+
+    None means that the registry did not ask for the credentials, so they may be wrong.
 
     Raises:
         Unauthenticated: user name or password is wrong.
@@ -20,9 +22,9 @@ async def login(domain: str, auth: RegistryAuth, settings: RegistrySettings) -> 
     async with open_session() as session:
         connection = Connection(session, endpoints, settings, auth)
 
-        async def attempt() -> str:
+        async def attempt() -> str | None:
             async with connection.ask(Request(path="/v2/")):
-                return connection.refresh_token
+                return connection.refresh_token if connection.is_authorized else None
 
         try:
             return await connection.retrying(attempt)

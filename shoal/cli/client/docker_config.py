@@ -1,16 +1,20 @@
 """The docker CLI's configuration in `~/.docker`: contexts, proxies and logins."""
 
 import base64
+import errno
+import fcntl
 import hashlib
+import os
 import shlex
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
 import msgspec
 from msgspec import Struct
 
-from shoal.common.linux.synced_files import replace_file
+from shoal.common.linux.synced_files import remove_file, replace_file, staged_file
 from shoal.common.outbound.credential_helper_client import (
     ask_helper,
     server_of,
@@ -102,7 +106,9 @@ class DockerConfig:
         registry = registry_of(address).lower()
         if helper := self._helper_for(registry):
             return await ask_helper(helper, registry, named_by=str(self._path))
-        for key, login in self._file.auths.items():
+        # As for Docker, the entry that a login writes comes before other spellings.
+        own = server_of(registry)
+        for key, login in sorted(self._file.auths.items(), key=lambda entry: entry[0] != own):
             if registry_of(key).lower() == registry:
                 auth = self._decode(key, login)
                 if auth.has_credentials:
@@ -114,18 +120,9 @@ class DockerConfig:
         if helper := self._helper_for(registry):
             await store_in_helper(helper, registry, username, password, str(self._path))
             return helper
-        document = _read(self._path, dict[str, Any])
-        key = next((key for key in document if key.lower() == "auths"), "auths")
-        logins = (document.get(key) or {}).items()
-        others = {
-            name: login for name, login in logins if registry_of(name).lower() != registry
-        }
         login = {"auth": base64.b64encode(f"{username}:{password}".encode()).decode()}
-        document[key] = {**others, server_of(registry): login}
         try:
-            self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            content = msgspec.json.format(msgspec.json.encode(document)) + b"\n"
-            replace_file(self._path.resolve(), content)
+            _put_login(self._path.resolve(), server_of(registry), login)
         except OSError as error:
             raise FailedPrecondition(
                 f"cannot write {self._path}: {error.strerror}. Set DOCKER_CONFIG to a directory"
@@ -153,6 +150,31 @@ class DockerConfig:
             identity_token=login.identity_token,
             registry_token=login.registry_token,
         )
+
+
+def _put_login(file: Path, server: str, login: Mapping[str, str]) -> None:
+    """Replace one entry of the file. Its other content stays, and so does its owner."""
+    if file.exists() and not file.is_file():
+        raise OSError(errno.EINVAL, "it is not a regular file")
+    # With sudo, files of root would lock the user out of their own configuration.
+    nearest = next(path for path in (file, *file.parents) if path.exists())
+    found = nearest.stat()
+    owner = (found.st_uid, found.st_gid) if os.geteuid() == 0 != found.st_uid else None
+    file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if owner is not None and nearest not in (file, file.parent):
+        os.chown(file.parent, *owner)
+    lock = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        with suppress(OSError):  # NFS cannot lock a directory
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        document: dict[str, Any] = _read(file, dict)
+        key = next((key for key in reversed(document) if key.lower() == "auths"), "auths")
+        document[key] = {**(document.get(key) or {}), server: login}
+        content = msgspec.json.format(msgspec.json.encode(document)) + b"\n"
+        remove_file(staged_file(file))  # a leftover may be readable for others
+        replace_file(file, content, owner=owner)
+    finally:
+        os.close(lock)
 
 
 def _read(path: Path, kind: type[T]) -> T:

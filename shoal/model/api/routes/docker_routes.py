@@ -191,7 +191,7 @@ IMAGE_PRUNE = Route("POST", "/images/prune", DEPLOYER)
 IMAGE_REMOVE = Route("DELETE", "/images/{name*}", DEPLOYER)
 
 # Registries
-REGISTRY_LOGIN = Route("POST", "/auth", DEPLOYER, audit="registry login")
+REGISTRY_LOGIN = Route("POST", "/auth", DEPLOYER, audit="registry login", scope=Scope.OPEN)
 IMAGE_SEARCH = Route("GET", "/images/search", DEPLOYER)
 IMAGE_PULL = Route("POST", "/images/create", DEPLOYER, stream=True, audit="image pull")
 IMAGE_PUSH = Route("POST", "/images/{name*}/push", DEPLOYER, stream=True)

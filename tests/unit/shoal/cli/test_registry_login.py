@@ -1,7 +1,9 @@
 """`shoal registry login` stores a login where `docker login` and `shoal deploy` look."""
 
+import asyncio
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -25,6 +27,46 @@ async def test_login_replaces_only_that_of_its_registry(tmp_path: Path) -> None:
     assert after["Auths"].keys() == before["Auths"].keys()
     assert after["Auths"]["ghcr.io"] == others["ghcr.io"]
     assert file.stat().st_mode & 0o777 == 0o600
+
+
+async def test_login_keeps_other_entries_of_its_registry_and_takes_precedence(
+    tmp_path: Path,
+) -> None:
+    file, hub = tmp_path / "config.json", "https://index.docker.io/v1/"
+    others = {name: {"auth": "YTpi"} for name in (f"{hub}refresh-token", "docker.io/team")}
+    before = {"Auths": {}, "auths": others, "psFormat": None, "plugins": {"a": {"b": None}}}
+    file.write_text(json.dumps(before))
+    await DockerConfig(tmp_path).store("docker.io", "ada", "secret")
+    after = json.loads(file.read_text())
+    del after["auths"][hub]
+    assert after == before
+    assert (await DockerConfig(tmp_path).credentials("docker.io")).username == "ada"
+
+
+def test_simultaneous_logins_are_all_stored(tmp_path: Path) -> None:
+    def log_in(registry: str) -> None:
+        asyncio.run(DockerConfig(tmp_path).store(registry, "ada", "secret"))
+
+    registries = {f"r{number}.test" for number in range(8)}
+    with ThreadPoolExecutor(len(registries)) as threads:
+        list(threads.map(log_in, registries))
+    assert json.loads((tmp_path / "config.json").read_text())["auths"].keys() == registries
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("has_file", [True, False])
+def test_login_with_sudo_leaves_the_file_to_its_user(tmp_path: Path, has_file: bool) -> None:
+    directory = tmp_path / ".docker"
+    if has_file:
+        directory.mkdir()
+        (directory / "config.json").write_text("{}")
+    for path in (tmp_path, *tmp_path.rglob("*")):
+        os.chown(path, 1234, 5678)
+    asyncio.run(DockerConfig(directory).store("ghcr.io", "ada", "secret"))
+    owners = {
+        path.name: (path.stat().st_uid, path.stat().st_gid) for path in tmp_path.rglob("*")
+    }
+    assert owners == dict.fromkeys((".docker", "config.json"), (1234, 5678))
 
 
 @pytest.mark.parametrize("status", [0, 1])
