@@ -8,13 +8,14 @@ COMPAT(peer 0.3): A leader before 0.4 makes no such check.
 from collections.abc import Collection
 
 from manager.apps.api_views.app import app_status
+from manager.apps.api_views.history import history
 from manager.apps.commands.deployer import Deployer
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.progress import Send
 from manager.operations.operations import Operations
 from shoal.common.deploy_checks.verification import needs_check, verify
-from shoal.model.api.apps.deploys import AppStatus, DeployEvent, Verdict
+from shoal.model.api.apps.deploys import AppStatus, DeployEvent, HistoryEntry, Verdict
 
 
 class RequestCheck(LocalCluster):
@@ -26,6 +27,9 @@ class RequestCheck(LocalCluster):
 
     async def app_status(self, app: str) -> AppStatus:
         return app_status(self._view, app, self._operations.me)
+
+    async def history(self, app: str) -> list[HistoryEntry]:
+        return history(self._view, app)
 
     async def mark_failed(self, app: str, version: int) -> None:
         await self._deployer.mark_failed(app, str(version))

@@ -3,8 +3,9 @@
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, ServiceStatus
 from shoal.model.api.apps.probes import Probe
+from shoal.model.api.routes.history_routes import APP_HISTORY
 from shoal.model.api.routes.shoal_routes import (
     APP_MARK_FAILED,
     CERTIFICATE_LIST,
@@ -26,6 +27,9 @@ class RemoteCluster:
 
     async def app_status(self, app: str) -> AppStatus:
         return await app_status(self._client, app)
+
+    async def history(self, app: str) -> list[HistoryEntry]:
+        return await self._client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
 
     async def mark_failed(self, app: str, version: int) -> None:
         await self._client.send("POST", APP_MARK_FAILED.path(app=app, number=version))

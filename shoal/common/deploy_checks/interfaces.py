@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from shoal.model.api.apps.deploys import AppStatus, Progress, ServiceStatus
+from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, Progress, ServiceStatus
 from shoal.model.api.apps.probes import Probe
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
@@ -27,6 +27,8 @@ class AppCluster(Cluster, Protocol):
     """Adds the calls that correct the verdict of a rollout which has made no check."""
 
     async def app_status(self, app: str) -> AppStatus: ...
+
+    async def history(self, app: str) -> list[HistoryEntry]: ...
 
     async def mark_failed(self, app: str, version: int) -> None: ...
 

@@ -1,6 +1,6 @@
 """The last step of a deploy or rollback: checks that the running app responds."""
 
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Collection, Container, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -9,7 +9,8 @@ from shoal.common.aio.concurrent import run_by_key
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, Expected, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
-from shoal.model.api.apps.deploys import ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.apps.deploys import HistoryEntry, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.apps.versions import VersionState
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.stored_causes import Why
 
@@ -56,9 +57,23 @@ async def verify(
         return verdict
     if verdict.changed:  # so that later rollbacks skip it
         await cluster.mark_failed(app, version)
-    advice = f"; run `shoal rollback {app}` to roll back" if version > 1 else ""
+    earlier = _last_working(await cluster.history(app), version) if version > 1 else 0
+    advice = f"; run `shoal rollback {app} {earlier}` to roll back" if earlier else ""
     summary = Why.UNANSWERED(app, advice).text
     return replace(verdict, succeeded=False, summary=summary, failures=failures)
+
+
+def _last_working(history: Sequence[HistoryEntry], version: int) -> int:
+    """Return the newest version before this one that worked with another release, or 0."""
+    release = next((entry.release for entry in history if entry.version == version), 0)
+    working = (
+        entry.version
+        for entry in history
+        if entry.version < version and not entry.failed
+        # COMPAT(peer 0.3): Older managers may report neither a state nor a release.
+        if entry.state in ("", VersionState.DEPLOYED) and not 0 < release == entry.release
+    )
+    return max(working, default=0)
 
 
 def unchecked_summary(app: str, obstacle: str) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from unittest.mock import AsyncMock
 
 import pytest
 from aiohttp import web
@@ -14,18 +15,28 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.client.api import Client
 from shoal.cli.git_job.deploy import _Rollout as JobRollout
+from shoal.common.deploy_checks import verification
 from shoal.common.deploy_checks.https import ensure_ingress
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.apps.deploys import AppStatus, DeployEvent, DeployRequest, Verdict
+from shoal.model.api.apps.deploys import (
+    AppStatus,
+    DeployEvent,
+    DeployRequest,
+    HistoryEntry,
+    ServiceFailure,
+    Verdict,
+)
 from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.routes.history_routes import APP_HISTORY
 from shoal.model.api.routes.shoal_routes import APP_SCALE
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.git.jobs import DeployCommit
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.objects import EPOCH
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -220,3 +231,36 @@ async def test_scale_warns_before_it_is_carried_out(
     assert await report(rollout, rollout.follow(APP_SCALE, ScaleRequest(), PlainDisplay())) == 0
     assert printed_before == ["warning: they share files\n"]
     assert "warning" not in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("earlier", "advice"),
+    [
+        (
+            [{"state": "deployed"}, {"failed": True}],
+            "; run `shoal rollback shop 1` to roll back",
+        ),
+        ([{}, {}], "; run `shoal rollback shop 2` to roll back"),
+        ([{"state": "superseded"}, {"state": "deployed", "release": 2}], ""),
+    ],
+)
+async def test_app_that_does_not_respond_gets_a_rollback_with_its_version(
+    monkeypatch: pytest.MonkeyPatch, client: Client, router: Router, earlier: list, advice: str
+) -> None:
+    """A rollback without a version goes further back each time."""
+    status = AppStatus(name="shop", version=3)
+    history = [
+        HistoryEntry(version=number, created_at=EPOCH, source="shoal deploy", **entry)
+        for number, entry in enumerate([*earlier, {"release": 2}], 1)
+    ]
+    failure = ServiceFailure(service="web", message="no response")
+    monkeypatch.setattr(verification, "unanswered_services", AsyncMock(return_value=(failure,)))
+    monkeypatch.setattr(RemoteCluster, "app_status", AsyncMock(return_value=status))
+
+    async def send_history(call: Call) -> web.StreamResponse:
+        return call.json(history)
+
+    router.add("GET", APP_HISTORY.path(app="shop"), send_history)
+    verdict = Verdict(succeeded=True, changed=False, summary="", status=status)
+    checked = await verification.verify(RemoteCluster(client), verdict, PlainDisplay(), 0, ())
+    assert checked.summary == f"shop does not respond, and was not rolled back{advice}"
