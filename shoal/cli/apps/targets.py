@@ -210,14 +210,13 @@ def _match(services: Sequence[ServiceStatus], text: str) -> Target | None:
     return None
 
 
-async def find_target(client: Client, text: str, *, suggests_app: bool = True) -> Target:
+async def find_target(client: Client, text: str) -> Target:
     """Return the services and the replica of a `qualified_name`."""
     app, _, rest = text.partition("/")
     try:
         services = (await app_status(client, app)).services
     except ClusterError as error:
-        if suggests_app:
-            await suggest_app(client, error, app)
+        await suggest_app(client, error, app)
         raise
     if not rest:
         return Target(services)

@@ -46,7 +46,7 @@ async def find_source(
     name = await qualified_name(client, arguments, text, may_be_gone=True)
     app, _, rest = name.partition("/")
     try:
-        target = _with_candidates(await find_target(client, name, suggests_app=False))
+        target = _with_candidates(await find_target(client, name))
         if not target.services:
             return await _removed_source(client, name, "")
         replicas = await list_replicas(client, target)
