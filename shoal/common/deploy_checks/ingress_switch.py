@@ -39,8 +39,9 @@ async def await_traefik(cluster: Cluster, status: IngressStatus) -> IngressStatu
     advice = f"See `docker service logs {PROXY_SERVICE}`, and --traefik for another source"
     if any(map(_lacks_image, failed)):
         advice = (
-            "To pull Traefik with an admin's registry login, run `shoal registry login` and"
-            " then `shoal ingress on`. Its flag --traefik chooses another source"
+            "To pull Traefik with an admin's registry login, run `shoal registry login REGISTRY"
+            " --username USER` and then `shoal ingress on`. Its flag --traefik chooses another"
+            " source"
         )
     elif not failed:
         label = shlex.quote(status.spec.node_label)

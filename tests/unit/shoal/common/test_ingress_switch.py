@@ -60,7 +60,9 @@ def test_limited_node_is_awaited_while_another_node_has_the_image() -> None:
 def test_wait_ends_with_the_cures_if_no_node_provides_the_image(status, seconds) -> None:
     async def run() -> float:
         began = monotonic()
-        with pytest.raises(FailedPrecondition, match="`shoal registry login` and then `shoal"):
+        with pytest.raises(
+            FailedPrecondition, match="login REGISTRY --username USER` and then"
+        ):
             await await_traefik(Cluster(status, seconds=3600), status)
         return monotonic() - began
 
