@@ -3,9 +3,20 @@
 import ast
 import re
 
+import msgspec
+
 from shoal.common.host.own_files import ROOT
-from shoal.model.api.problems import ProblemKind, Severity
+from shoal.model.api.problems import (
+    Action,
+    ComposeEdit,
+    Input,
+    Problem,
+    ProblemKind,
+    Request,
+    Severity,
+)
 from tests.architecture.test_advice import messages
+from tests.upgrade.versions import Version
 
 DOCKER = re.compile(r"\bdocker( [a-z (]|$)")
 OUTSIDE_APPS = {
@@ -35,3 +46,24 @@ def test_no_problem_of_an_app_spells_out_a_docker_command() -> None:
 def test_problems_have_only_the_kinds_that_released_clients_decode() -> None:
     """One unknown kind makes such a client reject the whole list. Take the nearest kind."""
     assert (len(ProblemKind), len(Severity)) == (32, 3)
+
+
+def test_client_of_0_6_decodes_every_kind_with_the_fields_of_today(sixth: Version) -> None:
+    edit = ComposeEdit(key="image", value="web:2")
+    actions = (
+        Action(label="Edit", command="", note="Edit it.", edits=(edit,), role="deployer"),
+        Action(
+            label="Press",
+            command="shoal status",
+            request=Request(path="/a", body={"A": 1}),
+            inputs=(Input(name="a", label="A"),),
+        ),
+    )
+    fields = {"title": "Title", "reason": "Reason.", "actions": actions, "apps": ("shop",)}
+    problems = [
+        Problem(id=f"{kind}/{severity}", kind=kind, severity=severity, **fields)
+        for kind in ProblemKind
+        for severity in Severity
+    ]
+    decoded = sixth.run("decoded_problems.py", told=msgspec.json.encode(problems))
+    assert decoded.decode().split() == [problem.id for problem in problems]
