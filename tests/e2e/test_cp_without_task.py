@@ -174,7 +174,7 @@ def test_run_of_an_inactive_profile_names_a_deploy_that_works(laptop, service):
     assert "not deployed" not in laptop.refusal("run", "tol")
 
 
-def test_advised_step_ends_a_copy_whose_client_hangs(cluster, laptop):
+def test_advised_step_ends_a_copy_whose_client_hangs(laptop):
     laptop.run("app", "stop", APP, "--yes")
     with laptop.start("cp", "-", f"{APP}:/data", stdin=subprocess.PIPE) as copy:
         try:
@@ -182,7 +182,7 @@ def test_advised_step_ends_a_copy_whose_client_hangs(cluster, laptop):
             copy.stdin.flush()
             copy.send_signal(signal.SIGSTOP)
             said = "".join(laptop.run("app", "start", f"{APP}/{APP}", status=1))
-            cluster.docker("m1", *step_in(said, "docker service rm"))
+            laptop.run(*step_in(said, "shoal app stop"))
             laptop.run("app", "start", f"{APP}/{APP}")
         finally:
             copy.kill()

@@ -204,7 +204,8 @@ class Stop:
             labels, tasks = service.spec.labels, view.tasks_of_service(service.id)
             is_run = is_one_off(labels) and app_of(labels) == self._app
             if is_run and any(not task.ended for task in tasks):
-                yield f"the one-off task {service.spec.name} keeps running until it ends"
+                name = service.spec.name
+                yield f"the one-off task {name} keeps running; `shoal app stop {name}` ends it"
 
 
 def _progress(

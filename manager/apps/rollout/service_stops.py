@@ -93,12 +93,14 @@ def _is_paused_for_nothing(view: View, service: Service) -> bool:
 
 
 def _check_no_server_run(view: View, service: Service) -> None:
-    if run := server_run(view, service):
-        raise FailedPrecondition(
-            f"the one-off task {run} uses the data of {short_name(service.spec)}: wait for"
-            f" that `shoal cp` or `shoal run`, or end that command where it runs. If you"
-            f" have docker, `docker service rm {run}` ends it from here"
-        )
+    if not (run := server_run(view, service)):
+        return
+    advice = f"wait for that `shoal cp` or `shoal run`, or end it with `shoal app stop {run}`"
+    if view.service_named(run) is None:
+        advice = "it is stopping, so try again in a moment"
+    raise FailedPrecondition(
+        f"the one-off task {run} uses the data of {short_name(service.spec)}: {advice}"
+    )
 
 
 def has_stopped(view: View, task: Task) -> bool:

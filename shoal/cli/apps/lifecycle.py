@@ -3,17 +3,18 @@
 import argparse
 from functools import partial
 
-from shoal.cli.apps.app_selection import add_app_argument
+from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
 from shoal.cli.apps.targets import find_target, qualified_name, target_name
+from shoal.cli.apps.tasks.run_removal import find_run, remove_run
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api.apps.lifecycle import LifecycleRequest
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.shoal_routes import APP_RESTART, APP_START, APP_STOP
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 
 _COMMANDS = (
     ("stop", APP_STOP, "Stopping", "stop an app or some services; keeps settings and volumes"),
@@ -26,6 +27,10 @@ def add_commands(commands: Subcommands) -> None:
     for name, route, title, meaning in _COMMANDS:
         parser = add_command(commands, name, meaning)
         add_targets_argument(parser)
+        if route is APP_STOP:
+            parser.epilog = (
+                "It also ends a one-off task, by the name that 'shoal run -d' prints."
+            )
         if route is not APP_START:
             add_yes_argument(parser)
         add_progress_arguments(parser)
@@ -44,7 +49,14 @@ def add_targets_argument(parser: argparse.ArgumentParser) -> None:
 
 
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
-    app, services = await selected_services(client, arguments)
+    try:
+        app, services = await selected_services(client, arguments)
+    except (NotFound, PermissionDenied):  # the latter for a user who is limited to apps
+        if route is not APP_STOP or len(arguments.targets) != 1:
+            raise
+        if (run := await find_run(client, arguments.targets[0], app_flag(arguments))) is None:
+            raise
+        return await remove_run(client, run, arguments.timeout)
     rollout = RolloutClient(client, app, yes=route is APP_START or arguments.yes)
     request = LifecycleRequest(services=services, timeout=arguments.timeout)
     return await roll_out(rollout, route, request, f"{title} {app}", arguments.progress)

@@ -203,6 +203,6 @@ async def test_run_starts_no_second_server_on_the_data(cluster):
     assert server.spec.name in (await cluster.deploy(changed)).failures[0].message
     assert not cluster.running("db")
     await cluster.manager.operations.services.remove(server.id)
-    assert not (await start(cluster)).succeeded, "its task is still stopping"
+    assert "it is stopping, so try again" in (await start(cluster)).failures[0].message
     await asyncio.sleep(5)
     assert (await start(cluster)).succeeded

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from shoal.cli.apps.tasks.detached_run import _until_begun
 from shoal.cli.apps.tasks.forward import _Forwarder
 from shoal.cli.apps.tasks.live_replicas import best_replica, service_replicas
+from shoal.cli.apps.tasks.run_removal import Run, remove_run
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import Reminder
 from shoal.cli.cp.volume_files import _wait_for_removal
@@ -201,6 +202,17 @@ APPS = [
         steps=lambda client: _until_begun(
             client, RunEvent(id="s", name="run", task_id="t"), Reminder()
         ),
+    ),
+    Row(
+        "app stop RUN",
+        docker.SERVICE_REMOVE,
+        {
+            docker.TASK_LIST: [task_json("running")],
+            docker.SERVICE_REMOVE: {},
+            docker.TASK_INSPECT: (task_json("running"), task_json("shutdown")),
+        },
+        "Removed the one-off task",
+        steps=lambda client: remove_run(client, Run(id="s", spec=make_spec()), 0),
     ),
     Row("forward", None, {docker.TASK_LIST: (MOVED[:1], MOVED)}, steps=_forward_to_next_task),
     Row(
