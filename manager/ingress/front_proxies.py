@@ -1,6 +1,7 @@
 """Checks and describes the proxies that stand in front of the ingress. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import product
 
 from msgspec.structs import replace
 
@@ -84,12 +85,47 @@ def forgery_risks(view: View) -> Iterator[str]:
         sources[f"--traefik-arg with {group}"] = tuple(dict.fromkeys(given))
     for source, ranges in sources.items():
         for text in ranges:
-            try:
-                risk = forgery_risk(text, _forwarders(view))
-            except ValueError:  # Traefik does not start, which the status reports
-                continue
-            if risk:
+            if risk := _risk_of(view, text):
                 yield f"{source} trusts {text}, so visitors can forge their IP address: {risk}"
+
+
+def safe_settings(view: View) -> list[str]:
+    """Return the words for `shoal ingress on` that remove the forgeable ranges, and no others.
+
+    The values of other Traefik flags may be secret, so they are left to the reader, except
+    `true` and `false`.
+    """
+    settings, record = view.keyed(IngressSettings, SETTINGS), front_proxies(view)
+
+    def safe(ranges: Iterable[str]) -> list[str]:
+        return [text for text in ranges if not _risk_of(view, text)]
+
+    words = list[str]()
+    lists = {TRUSTED_PROXY: record.trusted, PROXY_PROTOCOL: record.proxy_protocol}
+    for flag, ranges in lists.items():
+        if len(kept := safe(ranges)) < len(ranges):
+            words += flag, ",".join(kept)
+    flags, is_changed = list[str](), False
+    for argument in settings.spec.traefik_arguments if settings is not None else ():
+        places = product((HTTP, HTTPS), (HEADERS, PROTOCOL))
+        trusted = [text for place in places for text in trusted_by([argument], *place)]
+        name, sign, value = argument.lstrip("-").partition("=")
+        if (kept := safe(trusted)) == trusted:
+            is_switch = value.lower() in ("", "true", "false")
+            flags.append(name + sign + (value if is_switch else "VALUE"))
+            continue
+        is_changed = True
+        flags += [f"{name}={','.join(kept)}"] if kept else []
+    for flag in (flags or [""]) if is_changed else ():
+        words += "--traefik-arg", flag
+    return words
+
+
+def _risk_of(view: View, text: str) -> str:
+    try:
+        return forgery_risk(text, _forwarders(view))
+    except ValueError:  # Traefik does not start, which the status reports
+        return ""
 
 
 def proxy_status(view: View) -> ProxyStatus:

@@ -125,6 +125,8 @@ class Why(Enum):
     STEP_WAITS = "for {detail}"
     NOT_PROMOTED = "{subject} was not promoted"
     UNANSWERED = "{subject} does not respond, and was not rolled back{detail}"
+    # The error of a name in a DNS zone.
+    FOREIGN_RECORDS = "{subject}. To replace its records, run `{detail}`"
     # In any of these fields.
     DECIDER_FAILED = "internal error in {subject}: {detail}; it is tried again"
     OTHER = "{subject}"

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from shoal.model.formats.addresses import family_of
 from shoal.model.formats.numbers import parse_integer
+from shoal.model.stored_causes import Why
 
 OWNERS = "_shoal"
 _ADDRESS_KINDS = ("A", "AAAA")
@@ -243,7 +244,7 @@ class ZonePlan:
             why := self._why_foreign(name, others, is_own=bool(own) or is_unchanged)
         ):
             command = f"shoal dns add {shlex.quote(name)} --take-over"
-            self.errors[name] = f"{why}. To replace its records, run `{command}`"
+            self.errors[name] = Why.FOREIGN_RECORDS(why, command).text
         elif wished.addresses:
             self._claim([self._entry("name", name)], replaced=listed)
             self._set(name, "CNAME", ())

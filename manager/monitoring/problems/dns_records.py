@@ -1,9 +1,10 @@
 """DNS records that Shoal manages, and that do not follow the nodes."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from manager.ingress.dns.status import zone_status
+from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.pauses import DNS_RESUME_COMMAND, DNS_ZONES
 from manager.state.view import View
@@ -11,6 +12,7 @@ from shoal.model.api.dns import NameState, NameStatus, ZoneStatus
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.routes.shoal_routes import DNS_RESUME
 from shoal.model.ingress.dns_records import DnsZone
+from shoal.model.stored_causes import Why, parse_cause
 
 _LIST = Action(label="Show the DNS records", command="shoal dns ls", link="/domains")
 
@@ -19,7 +21,7 @@ def dns_problems(view: View) -> Iterator[Problem]:
     """Yield at most one problem for each zone."""
     for zone in DNS_ZONES.reported(view):
         status = zone_status(view, zone)
-        if problem := _paused(zone, status) if status.paused else _failing(status):
+        if problem := _paused(zone, status) if status.paused else _failing(view, status):
             yield problem
 
 
@@ -35,7 +37,7 @@ def _paused(zone: DnsZone, status: ZoneStatus) -> Problem | None:
     if zone.is_restored:
         cause = "A restore has paused them, because the old cluster may still serve these names"
     resume = Action(
-        label="Resume",
+        label="Resume, if the old cluster is gone" if zone.is_restored else "Resume",
         command=f"{DNS_RESUME_COMMAND} {zone.name}",
         request=Request(path=DNS_RESUME.path(), body={"Zones": [zone.name]}),
         confirm="If the old cluster runs, it loses its visitors." if zone.is_restored else "",
@@ -51,17 +53,11 @@ def _paused(zone: DnsZone, status: ZoneStatus) -> Problem | None:
     )
 
 
-def _failing(status: ZoneStatus) -> Problem | None:
+def _failing(view: View, status: ZoneStatus) -> Problem | None:
     names = [name for name in status.names if name.message]
     if not names and not status.error:
         return None
     reasons = dict.fromkeys(filter(None, (status.error, *(name.message for name in names))))
-    actions = [_LIST]
-    if status.error:
-        command = ["shoal", "dns", "connect", status.name, "--provider", status.provider]
-        command += ["--server", status.server] if status.server else []
-        command += ["--key-file", "FILE"] if status.provider == "rfc2136" else []
-        actions.append(Action(label="Replace the credential", command=shlex.join(command)))
     effect = "may be out of date" if all(n.published for n in names) else "are missing"
     if not names or any(name.state == NameState.FAILING for name in names):
         effect = "cannot be updated"
@@ -73,8 +69,42 @@ def _failing(status: ZoneStatus) -> Problem | None:
         title=f"The DNS records of {subject} {effect}",
         reason=sentences(*map(_sentence, reasons)),
         since=status.failing_since,
-        actions=tuple(actions),
+        actions=(*_fixes(view, status, names), _LIST),
     )
+
+
+def _fixes(view: View, status: ZoneStatus, names: Sequence[NameStatus]) -> Iterator[Action]:
+    """Yield the fix of the whole zone, or else those of the first name with an error."""
+    if status.error:
+        command = ["shoal", "dns", "connect", status.name, "--provider", status.provider]
+        command += ["--server", status.server] if status.server else []
+        command += ["--key-file", "FILE"] if status.provider == "rfc2136" else []
+        label = "If the provider refuses the credential, replace it"
+        yield Action(label=label, command=shlex.join(command))
+        return
+    first = names[0]
+    add, name = f"shoal dns add {shlex.quote(first.name)}", first.name
+    # The stored URL may contain a token.
+    url = " --address-from URL" if first.address_from else ""
+    if parse_cause(first.message).kind is Why.FOREIGN_RECORDS:
+        yield Action(
+            label=f"If this cluster is to serve {name}, delete and replace its present records",
+            command=f"{add} --take-over{url}",
+            note="Whatever its A, AAAA and CNAME records point to loses its visitors.",
+        )
+    elif first.state == NameState.FAILING:
+        yield Action(
+            label="Correct the cause at the DNS provider",
+            command="",
+            note="Shoal tries again by itself.",
+        )
+    elif url:
+        yield Action(label="Give a URL that returns the IP address", command=add + url)
+    elif proxy_service(view) is None:
+        yield Action(label="Turn the ingress on", command="shoal ingress on")
+    else:
+        label = "Bring back a node that serves visitors, or open its port 80. This shows them"
+        yield Action(label=label, command="shoal ingress status")
 
 
 def _sentence(text: str) -> str:

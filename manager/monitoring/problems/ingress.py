@@ -7,7 +7,7 @@ from shlex import join
 
 from msgspec.structs import replace
 
-from manager.ingress.front_proxies import forgery_risks
+from manager.ingress.front_proxies import forgery_risks, safe_settings
 from manager.ingress.port_conflicts import web_ports
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
@@ -84,17 +84,28 @@ def forgeable_addresses(view: View) -> Iterator[Problem]:
     """Yield a problem if the ingress believes what visitors say about their IP address."""
     if proxy_service(view) is None or not (risks := list(forgery_risks(view))):
         return
+    words = safe_settings(view)
+    label = "Remove that setting"
+    if any(word.endswith("=VALUE") for word in words):
+        label += ", with the present value from `shoal ingress status` for each VALUE"
     yield Problem(
         id="ingress/forged-addresses",
         kind=ProblemKind.ROUTE,
         severity=Severity.WARNING,
         title="Visitors can forge their IP address",
-        reason=sentences(
-            f"The setting {risks[0]}",
-            "Remove it, and name only your proxies, with `shoal ingress on --trusted-proxy"
-            " CIDR` or `--proxy-protocol CIDR`",
+        reason=sentences(f"The setting {risks[0]}"),
+        actions=(
+            Action(
+                label=label,
+                command=join(("shoal", "ingress", "on", *words)),
+                note=sentences(
+                    "If a proxy or load balancer is in front of the ingress, also name it with"
+                    " --trusted-proxy CIDR or --proxy-protocol CIDR. Otherwise its visitors"
+                    " get its IP address, or fail if it sends the PROXY protocol",
+                ),
+            ),
+            Action(label="Show the settings", command="shoal ingress status"),
         ),
-        actions=(Action(label="Show the settings", command="shoal ingress status"),),
     )
 
 

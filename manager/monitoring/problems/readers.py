@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.state.view import View
 from shoal.model.access.api import Role
 from shoal.model.api.problems import Action, Problem
+from shoal.model.apps.names import service_name
 from shoal.model.spec.service import ServiceSpec
 
 _COMMANDS = {
@@ -41,7 +42,9 @@ def with_roles(
     view: View, problem: Problem, is_privileged: Callable[[ServiceSpec], bool]
 ) -> Problem:
     """Give each action its role. Only an admin may change a privileged service."""
-    services = filter(None, map(view.service_named, problem.services))
+    edits = (edit for action in problem.actions for edit in action.edits)
+    names = {*problem.services, *(service_name(edit.app, edit.service) for edit in edits)}
+    services = filter(None, map(view.service_named, names))
     is_guarded = any(is_privileged(service.spec) for service in services)
     actions = []
     for action in problem.actions:

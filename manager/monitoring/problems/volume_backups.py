@@ -20,6 +20,7 @@ from manager.backup.volumes.status import (
     volume_status,
 )
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_actions import action_of
 from manager.monitoring.problems.volumes import return_to
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.volume_advice import (
@@ -28,8 +29,16 @@ from manager.orchestration.scheduler.volume_advice import (
     is_lost,
     kept_copy,
 )
+from manager.state.service_steps import LABELS, AdviceStep, ServiceSteps, addition
 from manager.state.view import View
-from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.problems import (
+    Action,
+    ComposeEdit,
+    Problem,
+    ProblemKind,
+    Request,
+    Severity,
+)
 from shoal.model.api.routes.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
 from shoal.model.api.volume_backups import (
     BackupState,
@@ -42,7 +51,8 @@ from shoal.model.backups.passphrases import REVOKE_COMMAND
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.formats.wording import ago, utc_text
-from shoal.model.shoal_labels import BACKUP_EXCLUDE
+from shoal.model.shoal_labels import BACKUP_EXCLUDE, backup_exclusions
+from shoal.model.spec.service import ServiceSpec
 
 _TITLES = {
     BackupState.FAILED: "The backup of {} has failed",
@@ -138,6 +148,7 @@ def _waiting(volumes: Sequence[VolumeBackup]) -> Problem:
 
 def _host_paths(view: View, written: Sequence[tuple[str, str]]) -> Problem:
     paths, writers = (sorted(set(names)) for names in zip(*written, strict=True))
+    specs = [service.spec for service in filter(None, map(view.service_named, writers))]
     subject = f"paths {listed(paths)} have" if len(paths) > 1 else f"path {paths[0]} has"
     return Problem(
         id="backup/host-paths",
@@ -147,15 +158,34 @@ def _host_paths(view: View, written: Sequence[tuple[str, str]]) -> Problem:
         reason=sentences(
             f"Shoal backs up only volumes, so a failed disk or a mistake can destroy what"
             f" {listed(writers)} wrote there",
-            "Copy the data into a volume, and mount that instead",
-            "If you back a path up on its host, or it is only a cache, give its service the"
-            f" label {BACKUP_EXCLUDE}={paths[0]}",
         ),
-        actions=(Action(label="See what is not covered", command="shoal backup status"),),
-        apps=tuple(
-            sorted({app_of(s.spec.labels) for s in view.services() if s.spec.name in writers})
+        actions=(
+            action_of(
+                "Back up the data on its host with your own tool, or accept its loss. Then end"
+                " this warning",
+                *(_exclusion(view, spec, written) for spec in specs[:_REASONS_SHOWN]),
+            ),
+            Action(
+                label="Or let Shoal back it up",
+                command="",
+                note="Mount a volume instead. A new volume starts empty, so stop the service,"
+                " and copy the data into the volume before the service uses it.",
+            ),
+            Action(label="See what is not covered", command="shoal backup status"),
         ),
+        apps=tuple(sorted({app_of(spec.labels) for spec in specs})),
     )
+
+
+def _exclusion(view: View, spec: ServiceSpec, written: Sequence[tuple[str, str]]) -> AdviceStep:
+    """The new label keeps what the service excludes already."""
+    paths = sorted({path for path, writer in written if writer == spec.name})
+    label = f"{BACKUP_EXCLUDE}={','.join((*backup_exclusions(spec.labels), *paths))}"
+    edit = addition(LABELS, label)
+    if BACKUP_EXCLUDE in spec.labels:
+        old = f"{BACKUP_EXCLUDE}={spec.labels[BACKUP_EXCLUDE]}"
+        edit = ComposeEdit(key=LABELS, old=old, value=label)
+    return ServiceSteps(view, spec).change(["--label-add", label], edit)
 
 
 def _back_up_now(app: str) -> Action:

@@ -133,6 +133,17 @@ async def test_forgeable_traefik_flag_is_a_problem(ingress: Ingress, option: str
     assert "--traefik-arg" in problem.reason
 
 
+async def test_fix_keeps_the_safe_ranges_and_shows_no_other_value(ingress: Ingress) -> None:
+    name = "entrypoints.https.proxyprotocol.trustedips"
+    flags = [f"--{name}=192.0.2.1,0.0.0.0/0", "--metrics.influxdb2.token=secret"]
+    await ingress.on(TraefikArguments=flags, TrustedProxies=["192.0.2.2"])
+    (problem,) = forgeable_addresses(ingress.manager.memory)
+    assert problem.actions[0].command == (
+        f"shoal ingress on --traefik-arg {name}=192.0.2.1"
+        " --traefik-arg metrics.influxdb2.token=VALUE"
+    )
+
+
 async def test_old_manager_prevents_adding_but_not_removing(ingress: Ingress) -> None:
     await ingress.on(TrustedProxies=["10.0.0.5"])
     await ingress.describe_nodes(EngineDescription(labels={CAPABLE_LABEL: "true"}))

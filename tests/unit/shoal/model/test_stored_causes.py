@@ -173,6 +173,9 @@ RELEASED = {
     "the deploy of shop has stopped: temporary error: no room": Why.DEPLOY_STOPPED(
         "shop", inner=Why.TEMPORARY(detail="no room")
     ),
+    "a.test has records. To replace its records, run `shoal dns add a.test --take-over`": (
+        Why.FOREIGN_RECORDS("a.test has records", "shoal dns add a.test --take-over")
+    ),
     "its host does not respond": Why.NO_RESPONSE(),
     "most nodes lost their sessions at once, so the managers may be cut off; its tasks": (
         Why.MASS_SILENCE(detail="its tasks")
