@@ -128,13 +128,21 @@ class Reader(ABC):
         if action.edits or is_prose:
             await self.deploy()
         await self._await_end(problem)
-        if command.startswith(_ROLLBACK):
+        # With the data, it finishes the user's own rollback, and no deploy undoes the fix.
+        if command.startswith(_ROLLBACK) and "--with-data" not in command:
             assert "brings" in " ".join(printed), "it must say that a deploy undoes it"
             await self._check_harmless_twice(command)
         elif self.project["services"]:
             await self.deploy()
         await asyncio.sleep(self.time_to_return)
         assert not (left := self._remains(problem, await self.problems())), left
+
+    async def ignore(self, row: Row) -> None:
+        """Cause the row's problem, and see it outlast the time that `play` gives the advice."""
+        await row.cause(self)
+        problem, _ = await self._read(row)
+        await asyncio.sleep(self.seconds)
+        assert self._remains(problem, await self.problems())
 
     def can_run(self, command: str) -> bool:
         return True
@@ -164,7 +172,13 @@ class Reader(ABC):
 
     def _remains(self, problem: Problem, problems: Sequence[Problem]) -> list[Problem]:
         """The problem must not just change its ID, or leave the app with another one."""
-        return [one for one in problems if one.id == problem.id or self.is_own(one)]
+        return [
+            one
+            for one in problems
+            if one.id == problem.id
+            or self.is_own(one)
+            or (one.kind is problem.kind and self.app in set(one.apps) & set(problem.apps))
+        ]
 
     async def _await_end(self, problem: Problem) -> None:
         async def look() -> list[Problem]:

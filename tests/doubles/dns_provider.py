@@ -65,12 +65,13 @@ class MemoryZone:
 
 
 class MemoryProvider(DnsOutside):
-    """`answers` has the responses of the URLs for `--address-from`."""
+    """`answers` has the responses of the URLs for `--address-from`; `expired` has tokens."""
 
     def __init__(self, zone: MemoryZone | None = None) -> None:
         super().__init__()
         self.zone = zone or MemoryZone()
         self.answers: dict[str, Lookup] = {}
+        self.expired: set[str] = set()
         self.seconds = 1.0
         self.calls = 0
 
@@ -78,6 +79,8 @@ class MemoryProvider(DnsOutside):
     async def call(self, access: Access, job: Job) -> Outcome:
         self.calls += 1
         await asyncio.sleep(self.seconds)
+        if access.credential in self.expired:
+            return zone_jobs.failed(ProviderFailed("the token has expired"))
         try:
             match job:
                 case Sync(wish, suspects):

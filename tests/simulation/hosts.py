@@ -31,7 +31,7 @@ from shoal.model.assignment import (
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
-from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport
+from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport, TakenPort
 from shoal.model.replication.records import AssignedReplication
 from shoal.model.shutdowns import MachineReport
 from shoal.model.spec.task import Platform, Resources
@@ -293,6 +293,9 @@ class Host:
         described = self._report.description
         engine = replace(described.engine, plugins=(*described.engine.plugins, (kind, name)))
         self._report = replace(self._report, description=replace(described, engine=engine))
+
+    def take_port(self, port: TakenPort) -> None:
+        self._report = replace(self._report, taken_ports=(port,))
 
     def _describe(self) -> Description:
         routes = routes_of(self.node, asyncio.get_running_loop().time())

@@ -1,4 +1,4 @@
-"""Finds the start of each ID that a manager can give a problem, in the source code."""
+"""Finds in the source code how each ID starts that a manager or a host can give a problem."""
 
 import ast
 from collections.abc import Iterator, Mapping
@@ -7,41 +7,61 @@ from pathlib import Path
 from typing import Any
 
 import manager
-from shoal.model.api.problems import Problem
+from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.problems import OF_HOST, Problem
 
 COVERED_BY_THEIR_KIND = set(
     """
-    backup/definitions backup/first backup/host-paths backup/images backup/lost-images
-    backup/passphrase certificate/ copy/ data/ dns/ earlier-state floating-ip git/
-    ingress-path/ ingress/forged-addresses leader/unsteady log-server/ managers
-    memory-limits/ mtu/ no-report on-host/ packet-loss/ port/ reboot/needed
-    reboot/paused reboot/stopped restore/ scheduled-update/ shutdown/ take-over
-    volume/
+    backup/definitions backup/first backup/images backup/lost-images backup/passphrase
+    certificate/ copy/ earlier-state floating-ip git/ ingress-path/ leader/unsteady managers
+    mtu/ no-report on-host/
+    on-host/admission/waiting on-host/clock/behind on-host/clock/jumped
+    on-host/clock/skew on-host/container-work/ on-host/cpu/starved on-host/daemon/
+    on-host/disk/ on-host/disk/full on-host/disk/stalled on-host/file/ on-host/file/damaged/
+    on-host/hung/manager on-host/image-repaired/ on-host/loop/ on-host/missing-file/
+    on-host/mounted-socket/ on-host/share/ on-host/store/copies-differ on-host/store/damaged
+    on-host/store/unavailable on-host/store/unreadable on-host/unwatched/conmon/
+    on-host/unwatched/health-checks on-host/upgrade/failed packet-loss/ reboot/needed
+    reboot/paused reboot/stopped shutdown/ take-over volume/
     """.split()  # noqa: SIM905 - one ID on each line would fill a page
 )
-"""IDs of 0.6 whose kind has a row with another ID. This set may only shrink."""
+"""IDs of 0.6 and of hosts, whose kind has a row with another ID. This set may only shrink."""
 
+_PROGRAMS = ("manager", "agent", "shoal")
+_STARTS = {Problem: "", HostProblem: OF_HOST}
 _COMPUTED = {
-    "first.problem_id": ("service/", "image/", "registry/"),
-    "identity": ("backup/unscheduled", "backup/first"),
-    "defect.name": ("packet-loss/", "mtu/"),
-    "kind": ("volume-unavailable/", "volume-unconfirmed/", "volume-one-copy/"),
+    ("services", "first.problem_id"): ("service/", "image/", "registry/"),
+    ("volume_backups", "identity"): ("backup/unscheduled", "backup/first"),
+    ("unreachable_nodes", "defect.name"): ("packet-loss/", "mtu/"),
+    ("replicated_volumes", "kind"): (
+        "volume-unavailable/",
+        "volume-unconfirmed/",
+        "volume-one-copy/",
+    ),
+    ("retries", "self.id"): ("container-work/",),
+    ("share_watch", "prefix"): ("share/",),
+    ("damaged_files", "''"): ("file/damaged/",),
+    ("stalled_copies", "identity"): (),  # the manager gives it an ID of its own
 }
-"""The values of expressions that start an ID, but are no constants."""
+"""By module, the values of expressions that start an ID, but are no constants."""
 
 
 def id_prefixes() -> Iterator[str]:
+    """A problem that a host reports has `on-host/` before its ID, without the node."""
     root = Path(manager.__file__).parents[1]
-    for path in (root / "manager").rglob("*.py"):
+    for path in (path for name in _PROGRAMS for path in (root / name).rglob("*.py")):
         if "Problem(" not in (text := path.read_text()):
             continue
         for node in ast.walk(ast.parse(text)):
-            if isinstance(node, ast.Call) and ast.unparse(node.func) == "Problem":
-                module = import_module(".".join(path.relative_to(root).with_suffix("").parts))
-                if module.Problem is not Problem:
-                    continue
-                (identity,) = (given.value for given in node.keywords if given.arg == "id")
-                yield from _prefixes(_parts(identity), vars(module))
+            name = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
+            if name not in ("Problem", "HostProblem"):
+                continue
+            module = import_module(".".join(path.relative_to(root).with_suffix("").parts))
+            if (start := _STARTS.get(getattr(module, name))) is None:
+                continue
+            (identity,) = (given.value for given in node.keywords if given.arg == "id")
+            found = _prefixes(_parts(identity), vars(module), path.stem)
+            yield from (start + prefix for prefix in found)
 
 
 def _parts(node: ast.expr) -> list[ast.expr]:
@@ -55,7 +75,7 @@ def _parts(node: ast.expr) -> list[ast.expr]:
     return [node]
 
 
-def _prefixes(parts: list[ast.expr], names: Mapping[str, Any]) -> tuple[str, ...]:
+def _prefixes(parts: list[ast.expr], names: Mapping[str, Any], file: str) -> tuple[str, ...]:
     """Return the constant start. An ID without one fails, so that no problem is overlooked."""
     prefix = ""
     for part in parts:
@@ -63,4 +83,4 @@ def _prefixes(parts: list[ast.expr], names: Mapping[str, Any]) -> tuple[str, ...
             prefix += eval(ast.unparse(part), dict(names))
         except NameError:
             break
-    return (prefix,) if prefix else _COMPUTED[ast.unparse(parts[0])]
+    return (prefix,) if prefix else _COMPUTED[file, ast.unparse(parts[0])]

@@ -1,14 +1,20 @@
 """The rows for problems of an app. `User.behaviour` says what each image does."""
 
+import asyncio
+from datetime import timedelta
+from unittest.mock import patch
+
 import msgspec
 
 from manager.monitoring.problems import autoscaling, canaries
-from shoal.model.api.host_usage import FailingRoute, TaskOomKills, WrongPort
+from shoal.model.api.host_usage import FailingLogServer, FailingRoute, TaskOomKills, WrongPort
 from shoal.model.api.problems import ProblemKind as Kind
 from shoal.model.ingress.routes import routes_of
-from shoal.model.shoal_labels import REBALANCE
+from shoal.model.objects import TakenPort
+from shoal.model.shoal_labels import REBALANCE, UPDATE_SCHEDULE
 from tests.advice import Table
 from tests.e2e.host_registry import LOGIN
+from tests.simulation import virtual_time
 from tests.simulation.advice.user import User
 from tests.simulation.releases.seen import PROGRAM_VARIABLE, Program
 
@@ -287,3 +293,44 @@ async def more_load_than_the_most_replicas_take(user: User):
     scale = {"x-shoal-domain": "shop.test:80", "x-shoal-scale": {"max": 2, "requests": 2}}
     await user.deploy(web=service(**program(), **scale))
     user.world.visitors.rates["shop.test"] = 8
+
+
+@row(Kind.PORT_TAKEN, "port/", "replace `9090:80` with `9091:80`")
+async def port_of_the_routing_mesh_that_a_node_cannot_open(user: User):
+    await user.deploy(web=service(ports=["9090:80"]))
+    user.world.hosts["n2"].take_port(TakenPort(protocol="tcp", port=9090, reason="nginx"))
+
+
+@row(Kind.ROLLOUT_STUCK, "scheduled-update/", "shoal update shop")
+async def scheduled_update_whose_registry_was_down(user: User):
+    await user.deploy(web=service(deploy={"labels": {UPDATE_SCHEDULE: "@hourly"}}))
+    user.registry_error = "the registry does not answer"
+    for hours in range(1, 5):
+        later = virtual_time.BEGIN + timedelta(hours=hours)
+        user.at_end.enter_context(patch.object(virtual_time, "BEGIN", later))
+        await asyncio.sleep(70)
+    user.registry_error = ""
+
+
+@row(
+    Kind.NODE_UNREACHABLE,
+    "log-server/",
+    "Start the server",
+    person="The log server is not a part of the cluster.",
+)
+async def log_server_that_is_down(user: User):
+    server = FailingLogServer(address="tcp://logs.test:514", seconds=600, error="refused")
+    user.report("n2", failing_log_servers=(server,))
+    return user.usages.clear
+
+
+@row(
+    Kind.OUT_OF_MEMORY,
+    "memory-limits/",
+    "shoal doctor",
+    person="Only an admin can change the kernel's command line.",
+)
+async def kernel_without_memory_limits(user: User):
+    await user.deploy(web=service(deploy={"resources": {"limits": {"memory": "64M"}}}))
+    user.report(running_task(user).node_id, ignores_memory_limits=True)
+    return user.usages.clear

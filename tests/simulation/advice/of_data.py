@@ -1,11 +1,14 @@
 """The rows for problems of volumes and backups."""
 
 import asyncio
-from functools import partial
+import re
+from datetime import timedelta
 from unittest.mock import patch
 
+from manager.backup.cluster import status
+from manager.backup.due import Job
 from shoal.model.api.problems import ProblemKind as Kind
-from shoal.model.api.routes.shoal_routes import JOB_BACK_UP
+from shoal.model.api.routes.shoal_routes import HOST_PATHS, JOB_BACK_UP, JOB_SWAP
 from shoal.model.errors import Unavailable
 from shoal.model.problems.stalled_copies import stall_problem
 from shoal.model.replication.records import ReplicatedVolume
@@ -24,6 +27,8 @@ ROWS = Table()
 row = ROWS.row
 PASSPHRASE = "a long passphrase"
 SCHEDULE = "shoal backup schedule @hourly --to /backups"
+_UNTIL_RETRIES_ARE_RARE = 1000
+"""Before that, an automatic retry would end the problem, whatever the advice is."""
 
 
 async def deploy_with_volume(user: User, image: str = "good:1", **traits: object) -> None:
@@ -48,11 +53,47 @@ async def backup_that_has_failed(user: User):
     await user.type(f"{SCHEDULE} --volumes", PASSPHRASE)
     user.routes[JOB_BACK_UP.path()] = lambda _: (500, {"message": "restic was killed"})
     await user.type("shoal app backup shop", may_fail=True)
+    await asyncio.sleep(_UNTIL_RETRIES_ARE_RARE)
+    user.routes.clear()
+
+
+@row(Kind.BACKUP_MISSING, "backup/host-paths", "`shoal.backup.exclude=/cache,/srv/uploads`")
+async def host_path_that_is_backed_up_on_its_host(user: User):
+    user.routes[HOST_PATHS.path()] = lambda _: (200, {"/srv/uploads": {"Kind": "directory"}})
+    user.project["volumes"] = {"cache": {}}
+    mounts = ["/srv/uploads:/uploads", "cache:/cache"]
+    labels = {"labels": ["shoal.backup.exclude=/cache"]}
+    await user.deploy("--yes", web=service(volumes=mounts, deploy=labels))
+
+
+@row(Kind.BACKUP_FAILED, "restore/", "shoal app restore", stdin="y")
+async def restore_that_has_failed(user: User):
+    await deploy_with_volume(user)
+    await user.type(f"{SCHEDULE} --volumes", PASSPHRASE)
+    await user.type("shoal app backup shop")
+    user.routes[JOB_SWAP.path(id="0")] = lambda _: (500, {"message": "input/output error"})
+    await user.type("shoal app restore shop --yes", may_fail=True)
+    user.routes.clear()
+
+
+@row(Kind.CANNOT_START, "data/", "--with-data", stdin="y")
+async def rollback_whose_data_was_not_replaced(user: User):
+    user.project["volumes"] = {"data": {}}
+    db = service(
+        volumes=["data:/data"], healthcheck=CHECK, **program(kind=ProgramKind.DATABASE)
+    )
+    await user.deploy(db=db, web=service(depends_on=["db"]))
+    await user.type(f"{SCHEDULE} --volumes", PASSPHRASE)
+    await user.deploy(web=service("good:2", depends_on=["db"]))
+    user.routes[JOB_SWAP.path(id="0")] = lambda _: (500, {"message": "input/output error"})
+    await user.type("shoal rollback shop 1 --with-data --yes", may_fail=True)
     user.routes.clear()
 
 
 @row(Kind.BACKUP_OVERDUE, "backup", "shoal backup now")
 async def cluster_backup_that_has_failed(user: User):
+    # The usual retry after a minute would end the problem, whatever the advice is.
+    user.at_end.enter_context(patch.object(status, "CLUSTER", Job(retry=timedelta(hours=1))))
     await user.type(f"{SCHEDULE} --no-volumes", PASSPHRASE)
     user.world.outside.storage_error = Unavailable("the storage does not answer")
     await user.type("shoal backup now", may_fail=True)
@@ -97,7 +138,12 @@ async def import_that_a_power_cut_has_ended(user: User):
     importing = program(kind=ProgramKind.DATABASE, work=60)
     db = service(volumes=["data:/data"], healthcheck=CHECK, deploy=on("n2"), **importing)
     await user.deploy(db=db, may_fail=True)
-    return partial(user.type, "shoal app accept-data shop/db")
+
+    async def accept() -> None:
+        shown = await user.type("shoal status", may_fail=True)
+        await user.type(re.search("If the data is complete, accept it: (.*)", shown)[1])
+
+    return accept
 
 
 async def replicated_volume(user: User):

@@ -12,8 +12,9 @@ from contextlib import ExitStack, chdir, redirect_stderr, redirect_stdout
 from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import AsyncMock, patch
 
+from shoal.cli import confirmation
 from shoal.cli.__main__ import main
 from shoal.cli.client import command
 from shoal.common.engine_http.client import Streams
@@ -36,7 +37,7 @@ class _Keyboard(io.StringIO):
 async def run_shoal(
     words: Sequence[str], typed: str, directory: Path, connect: Connect
 ) -> Done:
-    """Run one command; `typed` answers its prompts for a secret.
+    """Run one command; `typed` answers its prompts.
 
     Nothing else may use the standard streams meanwhile.
     """
@@ -50,6 +51,7 @@ async def run_shoal(
             redirect_stderr(output),
             patch.object(sys, "stdin", _Keyboard() if typed else io.StringIO()),
             patch("getpass.getpass", lambda _prompt: typed),
+            patch.object(confirmation, "ask", AsyncMock(return_value=typed)),
             patch.dict(os.environ, environment, clear=True),
             patch.object(command, "open_socket", lambda _: io.BytesIO()),
             patch.object(UnixClient, "_open", lambda _: _through_agent(connect)),

@@ -2,10 +2,13 @@
 
 import asyncio
 import json
+import re
 from pathlib import Path
 
+from shoal.cli.help.topics import TOPICS
 from shoal.model.api.routes.shoal_routes import PROBLEMS
 from tests.polling import until
+from tests.simulation.advice import of_data
 from tests.simulation.advice.of_apps import CHECK, on, program, service
 from tests.simulation.advice.of_data import PASSPHRASE, SCHEDULE
 from tests.simulation.advice.user import User, play
@@ -99,5 +102,58 @@ def test_logs_suggest_the_app_of_a_mistyped_name_once(tmp_path: Path) -> None:
         for name in ("shop-n", "shop-n/web", "--app shop-n", "--app shop-n web"):
             refusal = await user.type(f"shoal logs {name}", may_fail=True)
             assert refusal.count("did you mean") == 1, refusal
+
+    play(script, tmp_path)
+
+
+def test_edit_of_a_privileged_service_needs_an_admin(tmp_path: Path) -> None:
+    async def script(user: User) -> None:
+        (row,) = (row for row in of_data.ROWS if row.prefix == "backup/host-paths")
+        await row.cause(user)
+        (problem,) = await user.problems()
+        assert problem.actions[0].role == "admin"
+        assert "starts empty" in problem.actions[1].note
+
+    play(script, tmp_path)
+
+
+def test_advised_stop_ends_a_one_off_task_that_keeps_its_service_stopped(
+    tmp_path: Path,
+) -> None:
+    async def script(user: User) -> None:
+        user.project["volumes"] = {"data": {}}
+        await user.deploy(web=service(volumes=["data:/data"]))
+        await user.type("shoal app stop shop")
+        await user.type("shoal run --detach shop/web")
+        refusal = await user.type("shoal app start shop", may_fail=True)
+        stop = re.search("`(shoal app stop .*?)`", refusal)[1]
+        for other in (f"{stop} --app other", stop[:-1], stop.replace("stop", "restart")):
+            assert (await user.run(other.split())).status, other
+        assert "Removed the one-off task" in await user.type(stop)
+        await user.type("shoal app start shop")
+
+    play(script, tmp_path)
+
+
+def test_prune_deletes_nothing_until_the_user_agrees(tmp_path: Path) -> None:
+    async def script(user: User) -> None:
+        pruned = []
+        for path in ("/images/prune", "/build/prune"):
+            user.routes[path] = lambda node: pruned.append(node) or (200, {})
+        assert "cancelled" in await user.type("shoal node prune n2", "n", may_fail=True)
+        assert not pruned
+        await user.type("shoal node prune n2", "y")
+        await user.type("shoal node prune n2 --yes", "n")
+        assert pruned == ["n2"] * 4
+
+    play(script, tmp_path)
+
+
+def test_cron_job_of_the_help_deploys_and_has_a_history(tmp_path: Path) -> None:
+    async def script(user: User) -> None:
+        example = re.search(r"^services:\n(  .*\n)+", TOPICS["jobs"], re.MULTILINE)[0]
+        (user.directory / "compose.yaml").write_text(example)
+        await user.type("shoal deploy")
+        assert "03:00" in await user.type("shoal history shop/nightly")
 
     play(script, tmp_path)

@@ -25,8 +25,9 @@ from shoal.cli.__main__ import build_parser
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.node_checks.tag_lookups import PresentTag
 from shoal.model.api.problems import Problem
-from shoal.model.api.routes.shoal_routes import HOST_USAGE
+from shoal.model.api.routes.shoal_routes import HOST_USAGE, TAG_DIGEST
 from shoal.model.assignment import AssignedTask
 from shoal.model.formats.registry_auth import decode_auth
 from shoal.model.ids import NodeID
@@ -63,6 +64,7 @@ class User(Reader):
     """An admin who owns the app `shop`.
 
     Attributes:
+        registry_error: the answer to each lookup of a tag, unless it is empty.
         usages: what each node reports about its host.
         routes: answers of the agents that take the place of the usual ones, by path.
         on_restart: called with a node on which the user restarts Shoal.
@@ -75,6 +77,7 @@ class User(Reader):
         self.world: World
         self.at_end = ExitStack()
         self._first_run = ""
+        self.registry_error = ""
         self.usages = defaultdict[str, HostUsage](lambda: _DISK)
         self.routes: dict[str, Callable[[NodeID], Answer]] = {}
         self.on_restart: Callable[[str], object] = lambda _: None
@@ -135,8 +138,9 @@ class User(Reader):
 
     @override
     def can_run(self, command: str) -> bool:
-        """Simulated hosts have no CA, and nothing for `shoal doctor` or `shoal logs`."""
-        return not any(start in command for start in ("shoal doctor", "shoal logs", "swarm ca"))
+        """Simulated hosts have no CA, and nothing for the other commands to look at."""
+        lacking = ("shoal doctor", "shoal logs", "shoal cluster log-driver", "swarm ca")
+        return not any(words in command for words in lacking)
 
     def answer(self, node: NodeID, target: str) -> Answer | None:
         """Return an agent's response to what the simulation of releases leaves out."""
@@ -145,6 +149,9 @@ class User(Reader):
             return self.routes[path](node)
         if path == HOST_USAGE.path():
             return 200, self.usages[node]
+        if path == TAG_DIGEST.path():
+            found = 200, PresentTag(digest=f"sha256:{'0' * 64}", has_moved=False)
+            return (503, {"message": self.registry_error}) if self.registry_error else found
         if path.startswith("/distribution/"):
             image = path.removeprefix("/distribution/").removesuffix("/json")
             digest = image.partition("@sha256:")[2] or sha256(image.encode()).hexdigest()

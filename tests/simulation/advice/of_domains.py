@@ -1,0 +1,86 @@
+"""The rows for problems of DNS records and of the ingress's settings."""
+
+import asyncio
+from functools import partial
+from unittest.mock import patch
+
+from manager.ingress.dns import addresses, controller
+from manager.ingress.dns.zone_edits import RecordSet
+from shoal.model.api.problems import ProblemKind as Kind
+from shoal.model.ingress.dns_records import Lookup
+from tests.advice import Table
+from tests.simulation.advice.user import User
+
+ROWS = Table()
+row = ROWS.row
+URL, OTHER_URL = "https://ip.test/", "https://other.test/"
+INSECURE = "shoal ingress on --traefik-arg entrypoints.https.forwardedHeaders.insecure=true"
+
+
+async def publish(user: User) -> None:
+    """The nodes of the simulation have no IP addresses, so a URL gives one."""
+    for module in (addresses, controller):
+        user.at_end.enter_context(patch.object(module, "public_addresses_of", lambda *_: ()))
+    user.world.outside.dns.answers[URL] = Lookup("203.0.113.7")
+    await user.type("shoal dns connect example.com --provider hetzner", "token")
+    await user.type(f"shoal dns add example.com --address-from {URL}")
+
+
+@row(Kind.ROUTE, "dns/", "shoal dns connect example.com --provider hetzner", stdin="new")
+async def expired_token_of_the_dns_provider(user: User):
+    await publish(user)
+    user.world.outside.dns.expired.add("token")
+    await asyncio.sleep(600)
+
+
+@row(Kind.ROUTE, "dns/", "shoal dns add example.com --take-over", words={"URL": URL})
+async def record_that_another_cluster_has_taken(user: User):
+    await publish(user)
+    owner = "name=example.com cluster=other incarnation=1"
+    for record in (
+        RecordSet("example.com", "A", ("198.51.100.9",), 60),
+        RecordSet("_shoal.example.com", "TXT", (owner,), 60),
+    ):
+        user.world.outside.dns.zone.sets[record.name, record.kind] = record
+    await asyncio.sleep(600)
+
+
+@row(
+    Kind.ROUTE,
+    "dns/",
+    "Correct the cause at the DNS provider",
+    person="Shoal deletes no record that is in the way of its own list of names.",
+)
+async def alias_in_place_of_the_list_of_names(user: User):
+    await publish(user)
+    sets, alias = user.world.outside.dns.zone.sets, ("_shoal.example.com", "CNAME")
+    sets[alias] = RecordSet(*alias, ("other.test.",), 60)
+    await asyncio.sleep(600)
+    return partial(sets.pop, alias)
+
+
+@row(Kind.ROUTE, "dns/", "example.com --address-from URL", words={"URL": OTHER_URL})
+async def url_that_returns_no_address(user: User):
+    await publish(user)
+    user.world.outside.dns.answers = {OTHER_URL: Lookup("203.0.113.7")}
+
+
+@row(Kind.ROUTE, "dns/", "shoal dns resume example.com")
+async def paused_dns_records(user: User):
+    await publish(user)
+    await user.type("shoal dns pause")
+
+
+@row(Kind.ROUTE, "ingress/forged-addresses", "shoal ingress on --traefik-arg ''")
+async def ingress_that_believes_all_visitors(user: User):
+    await user.type(INSECURE)
+
+
+@row(
+    Kind.ROUTE,
+    "ingress/forged-addresses",
+    "each VALUE: shoal ingress on --traefik-arg accesslog=true --traefik-arg log.level=VALUE",
+    words={"VALUE": "INFO"},
+)
+async def ingress_that_believes_all_visitors_and_has_other_flags(user: User):
+    await user.type(f"{INSECURE} --traefik-arg accesslog=true --traefik-arg log.level=INFO")
