@@ -96,7 +96,7 @@ def _fixes(view: View, status: ZoneStatus, names: Sequence[NameStatus]) -> Itera
         yield Action(
             label="Correct the cause at the DNS provider",
             command="",
-            note="Shoal tries again by itself.",
+            note="Shoal tries again by itself, usually within 10 minutes.",
         )
     elif url:
         yield Action(label="Give a URL that returns the IP address", command=add + url)

@@ -1,10 +1,10 @@
 """The rows for problems of DNS records and of the ingress's settings."""
 
 import asyncio
-from functools import partial
 from unittest.mock import patch
 
 from manager.ingress.dns import addresses, controller
+from manager.ingress.dns.pauses import SYNC_SECONDS
 from manager.ingress.dns.zone_edits import RecordSet
 from shoal.model.api.problems import ProblemKind as Kind
 from shoal.model.ingress.dns_records import Lookup
@@ -56,7 +56,12 @@ async def alias_in_place_of_the_list_of_names(user: User):
     sets, alias = user.world.outside.dns.zone.sets, ("_shoal.example.com", "CNAME")
     sets[alias] = RecordSet(*alias, ("other.test.",), 60)
     await asyncio.sleep(600)
-    return partial(sets.pop, alias)
+
+    async def delete_and_wait() -> None:
+        del sets[alias]
+        await asyncio.sleep(SYNC_SECONDS)
+
+    return delete_and_wait
 
 
 @row(Kind.ROUTE, "dns/", "example.com --address-from URL", words={"URL": OTHER_URL})
