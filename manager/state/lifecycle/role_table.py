@@ -139,7 +139,9 @@ def _data_in_reach(view: View, service: Service, dependencies: Iterable[Service]
     for other in (service, *dependencies):
         if has_data(view, other):
             return f"{short_name(other.spec)} has data"
-    return "it was created before Shoal 0.6" if is_older(view, service) else ""
+    if is_older(view, service):
+        return "Shoal has no record of the deploy that created it"
+    return ""
 
 
 def dependencies_of(view: View, service: Service) -> list[Service]:

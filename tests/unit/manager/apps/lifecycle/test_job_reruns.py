@@ -17,6 +17,7 @@ KINDS = {
     "declared": {**TOPICS, "deploy": {"mode": "replicated-job"}},
 }
 DATA = {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
+NO_RECORD = "Shoal has no record of the deploy that created it"
 
 
 def shop(broker="broker", **services):
@@ -110,7 +111,20 @@ async def test_job_that_can_reach_data_does_not_run_again(cluster):
         cluster.notices
     )
     assert f"job own {said} own has data" in cluster.notices
-    assert f"job old {said} it was created before Shoal 0.6" in cluster.notices
+    assert f"job old {said} {NO_RECORD}" in cluster.notices
+
+
+@simulated
+async def test_notice_does_not_call_a_job_of_the_docker_cli_old(cluster):
+    await cluster.deploy(shop())
+    services, deployed = cluster.manager.operations.services, cluster.service("declared")
+    await services.remove(deployed.id)
+    await services.create(deployed.spec)
+    await asyncio.sleep(30)
+
+    assert (await cluster.deploy(shop("broker:2"))).succeeded
+    said = "job declared does not run again, although this replaces broker:"
+    assert f"{said} {NO_RECORD}" in cluster.notices
 
 
 @simulated
