@@ -6,6 +6,7 @@ import pytest
 
 from manager.apps.commands.editor import Editor
 from manager.apps.networks.completion import with_networking
+from manager.operations.service_checks.service_networks import without_bridge
 from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.store.tables import tables_of
 from tests.builders import make_service
@@ -22,6 +23,6 @@ def test_editor_shows_stored_files_without_project_directory() -> None:
         if not sample.with_suffix(".txt").read_text().startswith("refused"):
             app = with_networking(tables_of([]), app_of(sample))
             specs = (canonical_service(service.spec) for service in app.services.values())
-            services = [make_service(spec=spec) for spec in specs]
+            services = [make_service(spec=without_bridge(spec)) for spec in specs]
             source = Editor(tables_of([]), services, "app", loaded(sample).written).source()
             assert (source.name, source.notices) == (sample.name, ())
