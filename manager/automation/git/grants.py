@@ -194,6 +194,6 @@ def _still_used(
             if UPDATE_SCHEDULE in service.spec.labels:
                 yield (
                     f"Service {name} still gets new images on a schedule, so whoever can push"
-                    " its tag keeps that access. To end the schedule, remove it from the"
-                    " Compose file, and deploy again."
+                    " its tag keeps that access. To end the schedule, remove the label"
+                    f" {UPDATE_SCHEDULE} from the Compose file, and deploy again."
                 )

@@ -423,7 +423,7 @@ async def test_lapse_names_the_service_that_still_follows_its_tag(app: Source):
         await app.push(compose(CLOCK + ", deploy: {labels: {shoal.update.schedule: '@daily'}}"))
         == ""
     )
-    assert "--label-rm shoal.update.schedule" in " ".join(
+    assert "remove the label shoal.update.schedule from the Compose file" in " ".join(
         (await app.git.add(URL=OTHER_URL)).notices
     )
 
