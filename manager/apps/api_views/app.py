@@ -71,7 +71,8 @@ def app_status(view: View, app: str, host: NodeID) -> AppStatus:
     history, review = read_history(view, app), view.keyed(ReviewApp, app)
     return AppStatus(
         name=app,
-        version=history.running_number,
+        version=history.current_number,
+        newest_version=history.running_number,
         behind=services_behind(view, history),
         services=tuple(
             service_status(view, service, readiness_of(view, service), host)

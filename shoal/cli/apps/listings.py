@@ -35,7 +35,8 @@ def print_apps(apps: Sequence[AppStatus], state_of: Callable[[AppStatus], str]) 
         ]
         running = sum(service.running for service in lasting)
         desired = sum(service.desired for service in lasting)
-        cells = app.name, str(app.version), f"{running}/{desired}", state_of(app)
+        version = app.version or app.newest_version
+        cells = app.name, str(version), f"{running}/{desired}", state_of(app)
         review = app.review and f"{app.review.name} of {app.review.of}, {lifetime(app.review)}"
         return (*cells, addresses(app.services), *[review or ""] * has_reviews)
 

@@ -264,6 +264,7 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         version: 0 if its services have parts of several.
+        newest_version: the newest version that any of its services has.
         behind: the services that lack a release or a value which others have, or whose update
             is paused half way. The app is then partly updated. Empty while a deploy runs.
         review: set for a review app.
@@ -276,6 +277,7 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
     behind: tuple[str, ...] = ()
     review: ReviewStatus | None = None
     has_only_settings: bool = False
+    newest_version: int = 0
 
 
 class AppRemoval(SwarmJSON, frozen=True, kw_only=True):

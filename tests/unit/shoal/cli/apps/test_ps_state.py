@@ -45,3 +45,8 @@ def test_job_is_not_counted_as_a_replica(state: str, capsys) -> None:
     print_services([job])
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
     assert (rows[1][2], rows[3][1]) == ("2/2", "-")
+
+
+def test_partly_updated_app_shows_its_newest_version(capsys) -> None:
+    print_apps([AppStatus(name="shop", version=0, newest_version=3)], lambda _: "")
+    assert capsys.readouterr().out.splitlines()[1].split()[:2] == ["shop", "3"]

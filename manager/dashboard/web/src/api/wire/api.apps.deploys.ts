@@ -56,6 +56,7 @@ export interface AppStatus {
   Behind?: string[];
   Review?: ReviewStatus | null;
   HasOnlySettings?: boolean;
+  NewestVersion?: number;
 }
 
 export interface ServiceStatus {
