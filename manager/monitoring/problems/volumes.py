@@ -24,8 +24,8 @@ from shoal.model.volumes.locations import OutdatedCopy
 
 START_EMPTY = "Start elsewhere with an empty volume"
 _REPLACE_MEMBER = (
-    "If the node is gone for good, remove this member with its program's own commands, and"
-    " start it elsewhere with an empty volume"
+    "If {} is gone for good, remove this member with its program's own commands, and start it"
+    " elsewhere with an empty volume"
 )
 _SHOWN_FOR = timedelta(days=7)
 
@@ -62,7 +62,8 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
         saved = f"you saved volume {volumes} with `shoal volume backup`{since}"
         label = f"If {saved}, restore that file"
         yield Action(label=label, command=advice.restore)
-    label = _REPLACE_MEMBER if advice.is_member else START_EMPTY
+    gone = "its data" if advice.is_missing else "the node"
+    label = _REPLACE_MEMBER.format(gone) if advice.is_member else START_EMPTY
     yield action_of(label, advice.abandon)
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import can_abandon, meets_constraints
+from manager.orchestration.scheduler.volume_nodes import is_lost_disk_of_member
 from manager.state.member_groups import group_of
 from manager.state.service_steps import CONSTRAINTS, LABELS, AdviceStep, ServiceSteps, addition
 from manager.state.serving import is_on_down_node
@@ -59,6 +60,7 @@ class VolumeAdvice(NamedTuple):
             is restored then: a member that forgets its votes and writes can damage the cluster.
         rejoin: ends the drain that such a member waits for. It needs no empty volume then, and
             `move` is empty unless a node has no member.
+        is_missing: the node is in the cluster but lacks the data, as after a cluster's restore.
     """
 
     move: str
@@ -70,6 +72,7 @@ class VolumeAdvice(NamedTuple):
     kept: KeptCopy | None = None
     rejoin: str = ""
     app: str = ""
+    is_missing: bool = False
 
     def sentence(self) -> str:
         ways = [f"to move the data: {self.move}"] if self.move else []
@@ -80,7 +83,8 @@ class VolumeAdvice(NamedTuple):
                 f"if the app only reads {self.binds}, add :ro in the Compose file and run shoal"
                 " deploy, which keeps the volume"
             )
-        otherwise = "if it writes there, " if self.binds else ""
+        opening = "if it writes there, " if self.binds else ""
+        opening += "" if self.is_missing else "bring the node back, or "
         backup, restore = "a backup", self.restore
         if self.app:
             backup = "a scheduled backup, if it has one"
@@ -90,15 +94,15 @@ class VolumeAdvice(NamedTuple):
             )
         if self.kept:
             ways.append(
-                f"{otherwise}bring the node back, or return to {self.kept.title}:"
+                f"{opening}return to {self.kept.title}:"
                 f" {self.kept.command}; only if you have a newer backup: {restore}"
             )
         elif self.restore:
-            ways.append(f"{otherwise}bring the node back, or restore {backup}: {restore}")
+            ways.append(f"{opening}restore {backup}: {restore}")
         if self.is_member:
             ways.append(
-                f"{otherwise}bring the node back, or replace this member with its program's own"
-                " commands, since an older backup can damage the cluster of the others"
+                f"{opening}replace this member with its program's own commands, since an older"
+                " backup can damage the cluster of the others"
             )
         ways.append(
             f"last resort, to start with an empty volume and without the data on"
@@ -162,6 +166,7 @@ def volume_advice(
         abandoned=", ".join(names),
         binds="" if is_readable else _sent_binds(spec, required),
         is_member=is_member,
+        is_missing=is_lost_disk_of_member(view, source),
         app=ServiceSteps(view, spec).app,
         kept=None if is_readable or is_member else kept_copy(view, volumes, hosts[source]),
     )

@@ -304,6 +304,8 @@ def test_volume_that_a_restored_cluster_misses_blames_no_removed_node(hosts: Hos
     hosts.deploy(image="other")
     hosts.set_node("n2", state=NodeState.DOWN)
     hosts.set_node("n2")
-    assert "on host-n2 (the volume is missing there)" in " ".join(hosts.places())
+    (place,) = hosts.places()
+    assert "on host-n2 (the volume is missing there); restore a backup: shoal volume" in place
+    assert "bring the node back" not in place
     hosts.drop("n2")
     assert "on host-n2 (node was removed)" in " ".join(hosts.places())
