@@ -1,7 +1,10 @@
 """`develop.watch` updates a service's replicas on other nodes."""
 
 import contextlib
+import os
 import shutil
+import signal
+import subprocess
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -14,6 +17,7 @@ from shoal.cli.watch.containers import Container
 from shoal.cli.watch.rules import watch_rules
 from shoal.cli.watch.snapshots import Changes
 from shoal.cli.watch.watcher import Deployment, Running, ServiceWatcher
+from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.project_files import project_of, write_files
@@ -42,6 +46,26 @@ _FILES = {
     "src/old/file": "old",
     "src/becomes-file/file": "",
     "src/becomes-directory": "",
+}
+
+_BUILT_PROJECT = {
+    "compose.yaml": """
+        name: watching
+        services:
+          web:
+            build: .
+            init: true
+            command: sleep 1000
+            deploy:
+              update_config: {monitor: 1ms}
+            develop:
+              watch:
+                - {path: page, action: sync, target: /app/}
+                - {path: packages, action: rebuild}
+        """,
+    "Dockerfile": "FROM busybox\nCOPY page packages /app/\n",
+    "page": "first page,",
+    "packages": "first packages",
 }
 
 
@@ -130,3 +154,53 @@ async def test_sync_leaves_files_with_an_app_that_changes_its_user(
         assert owners().stdout.split() == ["911", "911"]
     finally:
         cluster.docker("m1", "rm", "-f", container)
+
+
+@pytest.mark.release
+def test_deploy_with_watch_syncs_and_rebuilds_until_it_is_interrupted(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    folder, log = tmp_path / "project", tmp_path / "output"
+    write_files(folder, _BUILT_PROJECT)
+    command = [*cluster.shoal, "deploy", "--watch"]
+    environment = {**os.environ, "DOCKER_HOST": cluster.hosts["m1"]["docker_host"]}
+
+    def await_output(text: str, times: int = 1) -> None:
+        eventually(log.read_text, lambda output: output.count(text) >= times, seconds=120)
+
+    def served() -> str:
+        files = ("/app/page", "/app/packages")
+        return shoal(cluster, "m1", "exec", "watching/web", "--", "cat", *files).strip()
+
+    with (
+        log.open("w") as output,
+        subprocess.Popen(
+            command,
+            cwd=folder,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=output,
+            stderr=subprocess.STDOUT,
+            # A test run in the background ignores this signal, and its children inherit that.
+            preexec_fn=partial(signal.signal, signal.SIGINT, signal.SIG_DFL),
+        ) as process,
+    ):
+        try:
+            await_output("for web: rebuild")
+            assert served() == "first page,first packages"
+
+            write_files(folder, {"page": "second page,"})
+            await_output("synced /app")
+            assert served() == "second page,first packages"
+
+            write_files(folder, {"packages": "second packages"})
+            await_output("Deployed watching", times=2)
+            assert served() == "second page,second packages"
+
+            process.send_signal(signal.SIGINT)
+            process.wait(timeout=30)
+            assert "No longer watching; watching keeps running." in log.read_text()
+            assert served() == "second page,second packages"
+        finally:
+            process.kill()
+            shoal(cluster, "m1", "rm", "watching", "--yes")
