@@ -1,5 +1,6 @@
 """Restores of files that real PostgreSQL cannot open: the refusal, the verdict, the advice."""
 
+import json
 import re
 
 import pytest
@@ -8,6 +9,7 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import container_of
 from tests.e2e.test_data_upgrade import WRITE, WRITES, node, shop
 from tests.e2e.upgraded_database import UPGRADE
+from tests.polling import eventually
 
 __all__ = ["node", "shop"]
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
@@ -63,3 +65,40 @@ def test_service_that_exits_with_0_fails_the_restore_of_its_volume(node, tmp_pat
         assert "exited with status 0" in shoal(node, "m1", *restore, status=1)
     finally:
         node.docker("m1", "service", "rm", "quits")
+
+
+def test_backup_whose_restore_has_failed_is_not_named_as_the_last_good_one(node, tmp_path):
+    node.load("busybox-latest")
+    service = {
+        "image": "busybox:latest",
+        "pull_policy": "never",
+        "command": ["sh", "-c", "[ -e /data/bad ] && exit 1; exec sleep 999"],
+        "init": True,
+        "volumes": ["data:/data"],
+    }
+    file = tmp_path / "compose.yaml"
+    file.write_text(json.dumps({"services": {"db": service}, "volumes": {"data": {}}}))
+
+    def run(*words: str, status: int = 0) -> str:
+        return shoal(node, "m1", *words, status=status)
+
+    def backups() -> list[str]:
+        return sorted(set(re.findall(r"\b\d{8}-\d{6}\b", run("app", "backups", "picky"))))
+
+    run("deploy", "-f", str(file), "--app", "picky")
+    try:
+        run("backup", "schedule", "@yearly", "--volumes", "picky", "--to", str(tmp_path / "to"))
+        good = eventually(backups, bool)[-1]
+        run("exec", "picky/db", "--", "touch", "/data/bad")
+        run("app", "backup", "picky")
+        restore = ("app", "restore", "picky", "--yes", "--no-backup")
+        assert "The data is restored" in run(*restore, status=1)
+        run("app", "stop", "picky")
+        assert "failed on this data" in run("app", "backup", "picky", status=1)
+
+        assert re.findall(
+            r"--backup ([\d-]+)`", run("app", "restore", "picky", "--dry-run")
+        ) == [good]
+        run(*restore, "--backup", good)
+    finally:
+        run("rm", "picky", "--volumes", "--yes")

@@ -97,6 +97,7 @@ def start_restore(
             initiators=restoration.clients.initiators,
             servers=_servers(view, app, restoration),
             failed_on=earlier.failed_on if earlier is not None else {},
+            failed_snapshots=earlier.failed_snapshots if earlier is not None else {},
         )
         changes += (put(view, check),)
     return Group(changes, "restore requested"), restore_status(restore)

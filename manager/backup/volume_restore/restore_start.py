@@ -24,6 +24,7 @@ from manager.backup.volume_restore.held_back import dependencies_among, volume_u
 from manager.backup.volume_restore.initiators import running_again
 from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.start_obstacles import missing_image
+from manager.backup.volumes.failed_data import with_verdict
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.waking import waking
@@ -232,11 +233,10 @@ class RestoreStart:
         return not (states.is_done or is_in_vain)
 
     def _with_failed_users(self, check: RestoreCheck) -> RestoreCheck:
-        by_volume = dict(check.failed_on)
         for volume in self._restore.volumes:
             users = (service.spec.name for service in services_using(self._view, volume.volume))
-            by_volume[volume.name] = tuple(sorted(self._failed.intersection(users)))
-        return replace(check, failed_on={name: own for name, own in by_volume.items() if own})
+            check = with_verdict(check, volume, self._failed.intersection(users))
+        return check
 
     def _service(self, name: str) -> Service | None:
         """Return a service, unless a user has stopped or removed it."""

@@ -17,13 +17,14 @@ from manager.backup.volumes.catalog import (
     last_good_runs,
     newest_backup,
     run_id,
+    saved_of_app,
     snapshot_tags,
 )
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.failed_data import (
     check_not_emptied,
+    failed_snapshots,
     restore_doubt,
-    restored_snapshot,
     trusting,
 )
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
@@ -49,6 +50,7 @@ from manager.backup.volumes.thinning import Thinning
 from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View, primary_of
 from shoal.common.aio.copy_watch import CopyWatch, begin_counting, unmeasured
+from shoal.common.backup.restic import Snapshot
 from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import monotonic
 from shoal.model.backups.restore_tests import BackupDoubt
@@ -316,8 +318,8 @@ class BackupJob:
         tags = snapshot_tags(self._volume, self._tools.cluster_id, run.run, run.reason)
         tags |= REQUESTED if run.is_requested else {}
         tags |= {DOUBT: doubt} if doubt else {}
-        if doubt and (source := restored_snapshot(self._tools.memory, self._volume)):
-            tags[COPY_OF_FAILED] = source
+        if doubt and (failed := failed_snapshots(self._tools.memory, self._volume)):
+            tags[COPY_OF_FAILED] = " ".join(failed)
         return tags | self._member_tags()
 
     def _run_of(self, begun: VolumeBackupRecord) -> DatabaseBackup:
@@ -412,7 +414,7 @@ class BackupJob:
         self._thinning.require()
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
-        if old and (kept := await self._last_good_runs()):
+        if old and (kept := await self._last_good_runs(snapshots)):
             old = [snapshot for snapshot in old if snapshot.tags.get("run") not in kept]
         await repository.forget(with_other_files(old, snapshots, now))
         self._thinning.succeed(self._schedule, snapshots, now)
@@ -427,17 +429,18 @@ class BackupJob:
         volumes = volumes_of_app(self._tools.memory, self._volume.app)
         return sum(map(self._schedule.backs_up, volumes)) > 1
 
-    async def _last_good_runs(self) -> set[str]:
-        """Return the last good backups of the app's other volumes, which stay whole."""
+    async def _last_good_runs(self, snapshots: Sequence[Snapshot]) -> set[str]:
+        """Return the last good backups of all the app's volumes, which stay whole."""
         view, app = self._tools.memory, self._volume.app
+        own = last_good_runs(list(saved_of_app(app, self._volume.name, snapshots)))
         others = (
             volume for volume in volumes_of_app(view, app) if volume.key != self._volume.key
         )
         doubted = {v.name for v in others if doubt_of(view, v, last_backup(view, v))}
         if not doubted:
-            return set()
+            return own
         async with self._tools.storages.open(None) as repositories:
-            return last_good_runs(await read_saved(repositories, app, doubted))
+            return own | last_good_runs(await read_saved(repositories, app, doubted))
 
     def _has_failed_test(self) -> bool:
         """Whether any copy has. A mere doubt may last for good, and fill the storage."""

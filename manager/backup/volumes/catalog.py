@@ -43,7 +43,7 @@ class Saved(Struct, frozen=True, kw_only=True):
     member_image: str = ""
     trigger: str = ""
     doubt: str = ""
-    copy_of_failed: str = ""
+    failed_snapshots: tuple[str, ...] = ()
 
     @property
     def is_replaced_data(self) -> bool:
@@ -91,7 +91,7 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
                 member_of=tags.get(MEMBER_OF, ""),
                 member_image=tags.get(MEMBER_IMAGE, ""),
                 doubt=tags.get(DOUBT, ""),
-                copy_of_failed=tags.get(COPY_OF_FAILED, ""),
+                failed_snapshots=tuple(tags.get(COPY_OF_FAILED, "").split()),
             )
 
 
@@ -103,7 +103,7 @@ def newest_backup(volume: AppVolume, snapshots: Iterable[Snapshot]) -> Saved | N
 
 def last_good(doubted: Saved, saved: Sequence[Saved]) -> Saved | None:
     """Return the newest earlier snapshot of the copy without a doubt or a failed restore."""
-    failed = {entry.copy_of_failed for entry in saved}
+    failed = {snapshot for entry in saved for snapshot in entry.failed_snapshots}
     return _last_undoubted(doubted, (s for s in saved if s.snapshot not in failed))
 
 

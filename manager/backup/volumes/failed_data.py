@@ -3,6 +3,7 @@
 Without the doubt, these backups would count as good ones, and displace those that are.
 """
 
+from collections.abc import Collection
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -13,11 +14,13 @@ from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View, is_stopped
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
-from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import update_rule
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Service
+
+_KEPT_SNAPSHOTS = 20
 
 
 def restore_doubt(view: View, volume: AppVolume, now: datetime) -> str:
@@ -30,13 +33,27 @@ def restore_doubt(view: View, volume: AppVolume, now: datetime) -> str:
     return ""
 
 
-def restored_snapshot(view: View, volume: AppVolume) -> str:
-    """Return the snapshot that the app's last restore has put into the volume, or ""."""
-    restore = view.keyed(AppRestore, volume.app)
-    for restored in restore.volumes if restore is not None else ():
-        if restored.is_done and (restored.name, restored.copy) == (volume.name, volume.copy):
-            return restored.snapshot
-    return ""
+def failed_snapshots(view: View, volume: AppVolume) -> tuple[str, ...]:
+    """Return the restored snapshots on which the volume's services have failed."""
+    check = view.keyed(RestoreCheck, volume.app)
+    return check.failed_snapshots.get(volume.name, ()) if check is not None else ()
+
+
+def with_verdict(
+    check: RestoreCheck, volume: RestoredVolume, failed: Collection[str]
+) -> RestoreCheck:
+    """Return the record with the services that have failed on a restored volume, if any."""
+    name = volume.name
+    if not failed:
+        return _without_failures(check, name)
+    # COMPAT(peer 0.6): A manager before 0.7 removes a volume only from `failed_on`.
+    earlier = check.failed_snapshots.get(name, ()) if name in check.failed_on else ()
+    snapshots = tuple(dict.fromkeys((*earlier, volume.snapshot)))[-_KEPT_SNAPSHOTS:]
+    return replace(
+        check,
+        failed_on={**check.failed_on, name: tuple(sorted(failed))},
+        failed_snapshots={**check.failed_snapshots, name: snapshots},
+    )
 
 
 def trusting(view: View, volume: AppVolume) -> list[Change]:
@@ -44,8 +61,13 @@ def trusting(view: View, volume: AppVolume) -> list[Change]:
     check = view.keyed(RestoreCheck, volume.app)
     if check is None or volume.name not in check.failed_on:
         return []
-    others = {name: users for name, users in check.failed_on.items() if name != volume.name}
-    return [Update(replace(check, failed_on=others))]
+    return [Update(_without_failures(check, volume.name))]
+
+
+def _without_failures(check: RestoreCheck, volume: str) -> RestoreCheck:
+    failed_on = {name: users for name, users in check.failed_on.items() if name != volume}
+    snapshots = {name: ids for name, ids in check.failed_snapshots.items() if name in failed_on}
+    return replace(check, failed_on=failed_on, failed_snapshots=snapshots)
 
 
 def _works(view: View, service: Service, now: datetime) -> bool:

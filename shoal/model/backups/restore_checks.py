@@ -27,6 +27,7 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
         failures: the services that do not work on the restored data.
         failed_on: by volume, the full names of its services that failed after this or an
             earlier restore, and that no backup has found working since.
+        failed_snapshots: by volume of `failed_on`, the snapshots that those restores put there.
     """
 
     table = "restore-check"
@@ -42,3 +43,4 @@ class RestoreCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     working_urls: tuple[str, ...] = ()
     failures: tuple[ServiceFailure, ...] = ()
     failed_on: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    failed_snapshots: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

@@ -23,7 +23,10 @@ BEFORE_UPDATE = "before update"
 DOUBT = "doubt"
 """The tag that says why a snapshot may be inconsistent, or lacks data."""
 COPY_OF_FAILED = "copy-of-failed"
-"""The tag of data on which a service has failed: the ID of the snapshot that was restored."""
+"""The tag of data on which a service has failed: the IDs of the restored snapshots.
+
+Spaces separate them. There are several if the service has failed after several restores.
+"""
 MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
 """The tags of a member's volume, which a restore before the first deploy cannot recognize."""
 # COMPAT(peer 0.3): Without the usual tags, versions before 0.4 neither list that snapshot nor

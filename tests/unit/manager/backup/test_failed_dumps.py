@@ -7,6 +7,8 @@ from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.status import backup_status
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import RestoreRequest
+from shoal.model.backups.volume_backups import AppRestore
+from shoal.model.changes import Delete
 from shoal.model.formats.wording import utc_text
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.defined_apps import back_up_shop, defined_apps, with_place
@@ -145,17 +147,59 @@ async def test_rollback_with_data_warns_about_a_doubted_backup(shop):
     assert "a table was written to" in " ".join((await shop.apps.restored()).steps)
 
 
-@simulated
-async def test_backup_whose_restore_failed_is_not_named_as_the_last_good_one(apps):
+async def fail_restore_of_newest_backup(apps, *contents: str) -> list[str]:
+    """Back up each content hourly, and restore the last. Return the backups, oldest first."""
     await apps.deploy(app_with("data"))
-    apps.write(shop_data="good")
-    await apps.schedule()
-    (good,) = await apps.call(apps.handlers.list_scheduled)
-    apps.write(shop_data="old")
-    await asyncio.sleep(HOUR)
+    await apps.schedule(retention=Retention(hourly=len(contents), daily=0, weekly=0, monthly=0))
+    for content in contents:
+        apps.write(shop_data=content)
+        await asyncio.sleep(HOUR)
+    newest = (await apps.call(apps.handlers.list_scheduled))[: len(contents)]
     crash_on_old_data(apps)
     assert (await apps.restore(skip_backup=True)).error
     await asyncio.sleep(10 * MINUTE)
-
     assert apps.states() == {"shop_data": "damaged"}
-    assert re.findall(r"--backup ([\d-]+)", await effects(apps)) == [good.id]
+    return [backup.id for backup in reversed(newest)]
+
+
+async def stop_for(apps, seconds: float) -> None:
+    await apps.manager.write(*stopping(apps.memory, apps.cluster.service("data"), apps.now()))
+    await asyncio.sleep(seconds)
+
+
+async def advised_backups(apps) -> list[str]:
+    return re.findall(r"--backup ([\d-]+)", await effects(apps))
+
+
+@simulated
+async def test_backup_whose_restore_failed_is_not_named_as_the_last_good_one(apps):
+    good, _ = await fail_restore_of_newest_backup(apps, "good", "old")
+    assert await advised_backups(apps) == [good]
+
+
+@simulated
+async def test_retention_keeps_the_good_backup_before_one_whose_restore_failed(apps):
+    good, _ = await fail_restore_of_newest_backup(apps, "good", "old")
+    await stop_for(apps, 5 * HOUR)
+    assert await advised_backups(apps) == [good]
+
+
+@simulated
+async def test_failed_restores_are_remembered_after_their_record_is_gone(apps):
+    good, also_bad, _ = await fail_restore_of_newest_backup(apps, "good", "old", "old")
+    assert (await apps.restore(backup=also_bad, skip_backup=True)).error
+    await apps.manager.write(Delete(apps.memory.keyed(AppRestore, "shop")))
+    await stop_for(apps, 5 * HOUR)
+    assert await advised_backups(apps) == [good]
+
+
+@simulated
+async def test_restore_that_is_cancelled_before_its_verdict_blames_no_backup(apps):
+    good, _ = await fail_restore_of_newest_backup(apps, "good", "old")
+    await apps.begin_restore(backup=good, skip_backup=True)
+    await apps.restored(when=lambda restore: restore.volumes[0].is_done)
+    await apps.call(apps.handlers.cancel)
+    await asyncio.sleep(10)
+    await stop_for(apps, 2 * HOUR)
+    assert apps.states() == {"shop_data": "damaged"}
+    assert await advised_backups(apps) == [good]
