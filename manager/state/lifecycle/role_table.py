@@ -31,8 +31,8 @@ class Occasion(Enum):
         "A deploy, rollback, update or change of settings replaces the tasks of a dependency."
     )
     NAMED_DEPLOY = (
-        "You run `shoal deploy SERVICE` with ended services only, and a dependency has got a"
-        " new task since the service last ran."
+        "You name the service in `shoal deploy SERVICE`, and every named service has completed."
+        " A dependency has got a new task since the service last ran."
     )
     EMPTIED_DATA = (
         "You deploy, all data of the service and its dependencies is [new](#new-data), and"
