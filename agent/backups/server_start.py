@@ -1,18 +1,20 @@
 """Tells a temporary container that starts its server from one that waits for the network."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 
 from agent.backups.served_directories import served_directories
 from agent.engine.container import Container
 from agent.engine.engine import Engine
+from agent.network.connections.listening_sockets import open_ports
 from shoal.common.linux.process_files import STATE, stat_fields
 from shoal.model.errors import Conflict, NotFound
 
 _POLL_SECONDS = 0.25
-_NOTICED_POLLS, _IDLE_POLLS = 20, 60
-_MOST_POLLS = 480
+_IDLE_POLLS = 20
+_FURTHER_IDLE_POLLS = 40
+_MOST_POLLS = 240
 """For a script that waits without a pause."""
 
 
@@ -27,21 +29,43 @@ async def starts_server(
 ) -> bool:
     """Wait until a server opens a data directory; False if the container exits or only waits.
 
-    Time in which a process computes or uses the disk is not waiting, so a slow host gets the
-    same answer. `on_delay` is called once, after some seconds of waiting.
+    `on_delay` is called once, after some seconds of waiting.
     """
-    idle = 0
+    if await _reaches(engine, container, served_directories):
+        return True
+    if container.state.running:
+        await on_delay()
+    return await _reaches(engine, container, served_directories, _FURTHER_IDLE_POLLS)
+
+
+async def wait_for_unknown_server(engine: Engine, container: Container) -> None:
+    """Wait until a program opens a TCP port, exits, or has only waited for some seconds.
+
+    Ports on loopback do not count: an image may run a server there to create its database.
+    """
+    await _reaches(engine, container, lambda pids: pids and open_ports(pids[0]))
+
+
+async def _reaches(
+    engine: Engine,
+    container: Container,
+    condition: Callable[[Sequence[int]], object],
+    idle_polls: int = _IDLE_POLLS,
+) -> bool:
+    """Wait until the container's processes meet a blocking condition.
+
+    Time in which a process computes or uses the disk is not waiting, so a slow host gets the
+    same answer.
+    """
     for _ in range(_MOST_POLLS):
-        if not container.state.running or idle == _IDLE_POLLS:
+        if not container.state.running or not idle_polls:
             break
         with suppress(Conflict, NotFound):  # it has just exited
             pids = await engine.runtime.pids(container.id)
-            if await asyncio.to_thread(served_directories, pids):
+            if await asyncio.to_thread(condition, pids):
                 return True
             if not await asyncio.to_thread(_is_any_busy, pids):
-                idle += 1
-                if idle == _NOTICED_POLLS:
-                    await on_delay()
+                idle_polls -= 1
         await asyncio.sleep(_POLL_SECONDS)
     return False
 

@@ -28,7 +28,7 @@ from agent.backups.scripts import (
     launch_of,
     variables,
 )
-from agent.backups.server_start import Delay, starts_server
+from agent.backups.server_start import Delay, starts_server, wait_for_unknown_server
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.container import Container
 from agent.engine.creation import image_defaults
@@ -106,6 +106,7 @@ class TemporaryService:
         )
         self._loader = replace(loader, task=with_own_sockets(loader.task, engine.run_directory))
         self._report = report
+        self._kind = kind
         self._id = new_hex_id()[:12]
         self._volumes: list[Volume] = []
         self.database: Database | None = DATABASES.get(kind) if kind else None
@@ -168,6 +169,9 @@ class TemporaryService:
         """Start the service's command, or only the server if that command starts none."""
         self._report(f"starting a temporary {self._loader.service}")
         container = await self._start(volume, staged)
+        is_unknown = self._kind is DumpFormat.CUSTOM and self.database is None
+        if is_unknown and container.health is None:
+            await wait_for_unknown_server(self._engine, container)
         if self.database is None or self.bypassed:
             return container
         on_delay = partial(self._report_delay, container)
