@@ -97,7 +97,7 @@ class VolumeMoveHandlers:
             try:
                 with bulk_transfer():
                     token = await self._apply(call, name, changed)
-                result = MoveEvent(token=token, is_done=True)
+                result = MoveEvent(progress=watch.progress(), token=token, is_done=True)
             except (PassFailed, ResourceExhausted) as error:
                 await asyncio.to_thread(self._copies.discard, name)
                 result = MoveEvent(obstacle=printable(str(error)))

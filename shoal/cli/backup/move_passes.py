@@ -116,9 +116,9 @@ class MovingVolume:
                         raise Unavailable(
                             f"volume {request.volume} was not moved: {event.error}"
                         )
+                    progress = event.progress or progress
                     if event.is_last:
                         return event
-                    progress = event.progress or progress
             raise Unavailable(
                 f"volume {request.volume} was not moved: the copy was interrupted"
             )

@@ -23,6 +23,8 @@ _REMINDER = re.compile(
     r"^(Still [a-z]+ing .*|[A-Z].*: [\d.]+ [kMG]?B.*, [\d.]+ [kMG]?B/s.*)\n", re.MULTILINE
 )
 """What a command says after 20 seconds, so only on a slow machine."""
+_COPY_BAR = re.compile(r"^\[\+\] Copying .*\n ✔ Copy +Done .*\n", re.MULTILINE)
+"""A copy has a bar only if it takes more than half a second."""
 
 
 def follow(pages: list[Path], terminal: Terminal, config: pytest.Config) -> None:
@@ -57,7 +59,7 @@ def run_block(terminal: Terminal, block: ConsoleBlock) -> list[Command]:
     commands = []
     for command in block.commands:
         status, output = terminal.run(command.line, command.node)
-        output = _REMINDER.sub("", output)
+        output = _COPY_BAR.sub("", _REMINDER.sub("", output))
         must_fail = block.fails and command is block.commands[-1]
         assert (status != 0) == must_fail, f"status {status} of {command.line}\n{output}"
         same = comparable(output) == comparable(command.output)

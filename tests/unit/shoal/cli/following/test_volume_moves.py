@@ -1,10 +1,14 @@
 """What `shoal volume move` does about its images, and about a change during a long copy."""
 
+from contextlib import contextmanager
+
 from msgspec.structs import replace
 
+from shoal.cli.backup import move_passes
 from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.volume_moves import MoveEvent
 from shoal.model.api.volume_transfer import VolumePlace
+from shoal.model.volumes.copy_progress import CopyProgress
 from tests.unit.shoal.cli.following.scripted_manager import Lines
 from tests.unit.shoal.cli.following.test_leader_changes import shoal
 from tests.unit.shoal.cli.following.volume_commands import MOVE
@@ -37,3 +41,18 @@ def test_move_names_the_image_that_it_awaits_and_goes_on_without_it(shoal) -> No
     assert status == 0
     assert output.count("Fetching image db:1 on w1") == 1
     assert "warning: no registry" in output
+
+
+def test_finished_bar_of_a_pass_shows_its_last_progress(shoal, monkeypatch) -> None:
+    shown = []
+
+    @contextmanager
+    def showing(_title, progress_at):
+        yield
+        shown.append(progress_at(0).done)
+
+    monkeypatch.setattr(move_passes, "showing_copy", showing)
+    last = MoveEvent(progress=CopyProgress(done=40), is_done=True, token="t")
+    events = Lines([MoveEvent(progress=CopyProgress(done=11)), last])
+    assert shoal(Row(COMMAND, None, MOVE | {api.VOLUME_MOVE_PASS: events}))[0] == 0
+    assert set(shown) == {40}
