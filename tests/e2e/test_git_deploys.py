@@ -108,11 +108,11 @@ def test_monorepo_with_submodule_restarts_only_for_its_own_changes(site) -> None
 def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
     site, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    news = GitApp(*site, "news")
+    diary = GitApp(*site, "diary")
     owner, viewer = (
         User(
-            news.cluster,
-            news.shoal("token", "create", role, "--app=news", f"--role={role}").split()[-1],
+            diary.cluster,
+            diary.shoal("token", "create", role, "--app=diary", f"--role={role}").split()[-1],
             tmp_path_factory.mktemp(role),
         )
         for role in ("deployer", "viewer")
@@ -123,23 +123,23 @@ def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
         return "".join(one.stdout + one.stderr for one in done)
 
     broken = {"Dockerfile": DOCKERFILE + "RUN cat /www/index.html; exit 5"}
-    news.repository.push(project("output of the build") | broken)
-    news.add(status=1)
-    assert "shoal git logs news" in said(owner, "history news")
-    assert "output of the build" in said(owner, "git logs news")
-    reads = ("history news", "git ls news", "git logs news", "status", "ps news")
+    diary.repository.push(project("output of the build") | broken)
+    diary.add(status=1)
+    assert "shoal git logs diary" in said(owner, "history diary")
+    assert "output of the build" in said(owner, "git logs diary")
+    reads = ("history diary", "git ls diary", "git logs diary", "status", "ps diary")
     assert "output of the build" not in said(viewer, *reads)
 
-    assert news.push({"Dockerfile": DOCKERFILE})["State"] == "deployed"
-    assert news.push({"Dockerfile": CRASHING})["State"] == "failed"
-    eventually(lambda: said(owner, "history news 2"), lambda text: "| no such table" in text)
-    assert "before it made a version" not in said(owner, "history news")
-    hidden = said(viewer, "history news", "history news 2", "history news --json")
+    assert diary.push({"Dockerfile": DOCKERFILE})["State"] == "deployed"
+    assert diary.push({"Dockerfile": CRASHING})["State"] == "failed"
+    eventually(lambda: said(owner, "history diary 2"), lambda text: "| no such table" in text)
+    assert "before it made a version" not in said(owner, "history diary")
+    hidden = said(viewer, "history diary", "history diary 2", "history diary --json")
     assert "hidden from viewers" in hidden
     assert not re.search("no such table|status 1", hidden)
 
-    assert news.push(broken)["State"] == "failed"
-    assert "shoal git logs news" in said(owner, "history news")
+    assert diary.push(broken)["State"] == "failed"
+    assert "shoal git logs diary" in said(owner, "history diary")
 
 
 @pytest.mark.release

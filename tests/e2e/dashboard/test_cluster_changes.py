@@ -2,7 +2,6 @@
 
 import os
 import shlex
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -60,16 +59,17 @@ def test_failed_backup_is_retried(
     place = tmp_path / "backups"
     place.mkdir()
     shoal(cluster, "backup", "schedule", "@yearly", f"--to={place}")
-    shutil.rmtree(place)
+    earlier = set(eventually(lambda: list(place.glob("*.backup")), bool))
+    unmounted = place.rename(tmp_path / "unmounted")
     place.touch()
     now = [*cluster.shoal, "-H", cluster.hosts["m1"]["docker_host"], "backup", "now"]
     assert subprocess.run(now, check=False).returncode != 0
     problem = screen.await_problem("A backup is overdue")
     place.unlink()
-    place.mkdir()
+    unmounted.rename(place)
     screen.press(problem, "Back up now")
     expect(problem).to_have_count(0)
-    eventually(lambda: list(place.glob("*.backup")), bool)
+    eventually(lambda: set(place.glob("*.backup")) - earlier, bool)
 
 
 def test_acme_order_is_retried_and_expired_certificate_is_removed(
