@@ -91,8 +91,14 @@ def server(owner: Owner, status: int = 200, port: int = 80) -> dict:
 async def errors(owner: Owner):
     await owner.deploy(web=server(owner))
     await owner.deploy(web=server(owner, 500))
-    for _ in range(20):
-        await until(lambda: owner.visit("/cgi-bin/order"), "500".__eq__)
+
+    async def visit_and_read_problems() -> list[str]:
+        await owner.visit("/cgi-bin/order")
+        problems = await asyncio.to_thread(owner.cluster.call, "m1", "/shoal/v1/problems")
+        return [problem["ID"] for problem in problems]
+
+    # A burst of errors in the same reading as the deploy's successful checks is no outage.
+    await until(visit_and_read_problems, lambda ids: "requests/errors_web" in ids, 120, 0.5)
 
 
 @row(Kind.CRASH_LOOP, "service/{app}_", "shoal rollback crashes 1")
