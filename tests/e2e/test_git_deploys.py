@@ -108,11 +108,13 @@ def test_monorepo_with_submodule_restarts_only_for_its_own_changes(site) -> None
 def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
     site, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
-    diary = GitApp(*site, "diary")
+    gazette = GitApp(*site, "gazette")
     owner, viewer = (
         User(
-            diary.cluster,
-            diary.shoal("token", "create", role, "--app=diary", f"--role={role}").split()[-1],
+            gazette.cluster,
+            gazette.shoal("token", "create", role, "--app=gazette", f"--role={role}").split()[
+                -1
+            ],
             tmp_path_factory.mktemp(role),
         )
         for role in ("deployer", "viewer")
@@ -123,17 +125,17 @@ def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
         return "".join(one.stdout + one.stderr for one in done)
 
     broken = {"Dockerfile": DOCKERFILE + "RUN cat /www/index.html; exit 5"}
-    diary.repository.push(project("output of the build") | broken)
-    diary.add(status=1)
-    assert "shoal git logs diary" in said(owner, "history diary")
-    assert "output of the build" in said(owner, "git logs diary")
-    reads = ("history diary", "git ls diary", "git logs diary", "status", "ps diary")
+    gazette.repository.push(project("output of the build") | broken)
+    gazette.add(status=1)
+    assert "shoal git logs gazette" in said(owner, "history gazette")
+    assert "output of the build" in said(owner, "git logs gazette")
+    reads = ("history gazette", "git ls gazette", "git logs gazette", "status", "ps gazette")
     assert "output of the build" not in said(viewer, *reads)
 
-    assert diary.push({"Dockerfile": DOCKERFILE})["State"] == "deployed"
-    assert diary.push({"Dockerfile": CRASHING})["State"] == "failed"
-    eventually(lambda: said(owner, "history diary 2"), lambda text: "| no such table" in text)
-    assert "before it made a version" not in said(owner, "history diary")
+    assert gazette.push({"Dockerfile": DOCKERFILE})["State"] == "deployed"
+    assert gazette.push({"Dockerfile": CRASHING})["State"] == "failed"
+    eventually(lambda: said(owner, "history gazette 2"), lambda text: "| no such table" in text)
+    assert "before it made a version" not in said(owner, "history gazette")
     hidden = said(viewer, "history diary", "history diary 2", "history diary --json")
     assert "hidden from viewers" in hidden
     assert not re.search("no such table|status 1", hidden)

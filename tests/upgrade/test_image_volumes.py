@@ -73,7 +73,7 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     switch(cluster, "m1", fourth)
     switch(cluster, "m1", TODAY)
     eventually(forecast, lambda text: "its data in /data is there" in text)
-    assert "its data in /data is there" in run("status")
+    assert "its data in /data is there" in run("status", "--node-loss")
     assert cluster.containers() == containers
 
     cluster.docker("m1", "node", "update", "--availability=active", "m1")
