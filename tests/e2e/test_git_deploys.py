@@ -136,12 +136,12 @@ def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
     assert gazette.push({"Dockerfile": CRASHING})["State"] == "failed"
     eventually(lambda: said(owner, "history gazette 2"), lambda text: "| no such table" in text)
     assert "before it made a version" not in said(owner, "history gazette")
-    hidden = said(viewer, "history diary", "history diary 2", "history diary --json")
+    hidden = said(viewer, "history gazette", "history gazette 2", "history gazette --json")
     assert "hidden from viewers" in hidden
     assert not re.search("no such table|status 1", hidden)
 
-    assert diary.push(broken)["State"] == "failed"
-    assert "shoal git logs diary" in said(owner, "history diary")
+    assert gazette.push(broken)["State"] == "failed"
+    assert "shoal git logs gazette" in said(owner, "history gazette")
 
 
 @pytest.mark.release

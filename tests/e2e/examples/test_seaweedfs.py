@@ -72,7 +72,7 @@ class FileStore(Scenario):
         assert all(f"{service} (/data)" in said for service in SERVICES)
         self.check()
         self.example.redeploy_unchanged()
-        assert "its data in /data is there" in self.example.shoal("status")
+        assert "its data in /data is there" in self.example.shoal("status", "--node-loss")
 
     def update(self) -> None:
         self.example.edit("compose.yaml", "  restart:", "  environment: {TZ: UTC}\n  restart:")
