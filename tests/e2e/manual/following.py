@@ -23,7 +23,7 @@ _REMINDER = re.compile(
     r"^(Still [a-z]+ing .*|[A-Z].*: [\d.]+ [kMG]?B.*, [\d.]+ [kMG]?B/s.*)\n", re.MULTILINE
 )
 """What a command says after 20 seconds, so only on a slow machine."""
-_COPY_BAR = re.compile(r"^\[\+\] Copying .*\n ✔ Copy +Done .*\n", re.MULTILINE)
+_COPY_BAR = re.compile(r"^\[\+\] .*\n ✔ Copy +Done .*\n", re.MULTILINE)
 """A copy has a bar only if it takes more than half a second."""
 
 
