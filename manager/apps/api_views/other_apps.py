@@ -5,7 +5,7 @@ from manager.apps.history.source_history import app_files
 from manager.state.view import View, is_review_app
 from manager.store.encryption import Sealer
 from shoal.common.engine_http.callers import caller_sees
-from shoal.model.api.apps.other_folders import OtherFolder, files_digest
+from shoal.model.api.apps.other_folders import OtherFolder, digest_of
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.settings import AppSettings
 from shoal.model.git.reviews import SCOPE_SUFFIX
@@ -32,9 +32,7 @@ def other_folders(view: View, sealer: Sealer, app: str, files: str = "") -> list
 
     def has_same_files(other: str) -> bool:
         stored = app_files(view, sealer, other) if files else None
-        if stored is None:
-            return False
-        return files_digest(stored.texts.get(name, "") for name in stored.merged) == files
+        return stored is not None and digest_of(stored) == files
 
     return [
         OtherFolder(app=other, origin=record.origin, has_same_files=has_same_files(other))

@@ -46,7 +46,6 @@ from manager.apps.plan.databases.servers import may_be_postgres
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import DeployPlan, ObjectStep
-from manager.apps.plan.renamed_app import apps_moved_from
 from manager.apps.plan.risk_confirmation import unconfirmed
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.plan.steps import Action
@@ -150,7 +149,7 @@ class Deployer:
             resolved_tags=pinner.resolved_tags(intent.app),
             sources=dict.fromkeys(intent.app.services, source),
             previous_origin=self._origin(app),
-            moved_from=apps_moved_from(self._memory, self._operations.sealer, request),
+            moved_from=frozenset(request.moved_from),
             binds=binds,
             ingress_login=self._operations.ingress.needed_login(request.credentials),
         )

@@ -3,13 +3,10 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from manager.apps.history.source_history import app_files
 from manager.apps.intents.kinds import Deploy
 from manager.apps.services.service_risks import adopted_paths
 from manager.state.view import View, adopted_volumes, is_review_app
-from manager.store.encryption import Sealer
 from shoal.common.engine_http.callers import caller_sees
-from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.apps.other_folders import earlier_app_advice
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
@@ -76,20 +73,6 @@ def _earlier_apps(
         if (is_same := record.origin.is_same_project(origin)) or old in moved_from
         if (volumes := _left_behind(view, old, app, specs))
     ][:_APPS_SHOWN]
-
-
-def apps_moved_from(view: View, sealer: Sealer, request: DeployRequest) -> frozenset[str]:
-    """Return the apps with a deploy's Compose files, whose folders its client does not have."""
-    if request.written is None or not request.missing_folders:
-        return frozenset()
-    missing, texts = set(request.missing_folders), sorted(request.written.texts.values())
-    return frozenset(
-        app
-        for record in view.all_keyed(AppOrigin)
-        if record.origin.directory in missing
-        if (files := app_files(view, sealer, app := record.id.partition("/")[2])) is not None
-        if sorted(files.texts.values()) == texts
-    )
 
 
 def _left_behind(view: View, old: str, app: str, specs: Sequence[ServiceSpec]) -> list[str]:

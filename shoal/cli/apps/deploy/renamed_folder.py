@@ -14,25 +14,29 @@ from shoal.cli.compose.origin import project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.stored_files import merged_digest
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.api.apps.other_folders import OtherFolder, earlier_app_advice
+from shoal.model.api.apps.other_folders import OtherFolder, digest_of, earlier_app_advice
 from shoal.model.api.routes.shoal_routes import APP_OTHER_FOLDERS
 from shoal.model.errors import ClusterError, InvalidArgument
 
 _SECONDS = 5
 
 
-async def with_missing_folders(
+async def with_moved_apps(
     client: Client, project: Project, request: DeployRequest
 ) -> DeployRequest:
-    """Add the other apps' folders that this machine lacks, since they may be renamed."""
-    if project.is_review:  # it is meant to start without data
+    """Add the apps whose folder may have been renamed to this project's."""
+    written = request.written
+    if project.is_review or written is None:  # a review app is meant to start without data
         return request
     path = APP_OTHER_FOLDERS.path(app=project.name)
     # COMPAT(peer 0.6): A manager before 0.7 lacks the route, and the warning.
     others = await get_if_served(client, path, list[OtherFolder]) or ()
-    folders = sorted({other.origin.directory for other in others})
-    missing = await asyncio.to_thread(tuple, filter(_is_gone, folders))
-    return replace(request, missing_folders=missing)
+    # The manager compares files only if it has to: it reads those of every app.
+    if not await asyncio.to_thread(any, (_is_gone(other.origin.directory) for other in others)):
+        return request
+    others = await client.get(path, list[OtherFolder], query={"files": digest_of(written)})
+    moved = await asyncio.to_thread(tuple, filter(_may_have_moved, others))
+    return replace(request, moved_from=tuple(other.app for other in moved))
 
 
 @asynccontextmanager
@@ -63,11 +67,13 @@ async def _advice(client: Client, folder: ProjectFolder) -> str:
     for other in others:
         origin = other.origin
         is_same = origin.is_same_project(own)
-        if is_same or (
-            other.has_same_files and await asyncio.to_thread(_is_gone, origin.directory)
-        ):
+        if is_same or await asyncio.to_thread(_may_have_moved, other):
             return earlier_app_advice(other.app, origin, is_same_project=is_same)
     return ""
+
+
+def _may_have_moved(other: OtherFolder) -> bool:
+    return other.has_same_files and _is_gone(other.origin.directory)
 
 
 def _is_gone(folder: str) -> bool:

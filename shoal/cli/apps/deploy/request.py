@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from shoal.cli.apps.deploy.options import DeployOptions
-from shoal.cli.apps.deploy.renamed_folder import with_missing_folders
+from shoal.cli.apps.deploy.renamed_folder import with_moved_apps
 from shoal.cli.apps.registry_logins import credentials_for, credentials_for_domain
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
@@ -44,7 +44,7 @@ async def checked_request(
 ) -> DeployRequest:
     """Return the request for this manager, without built images and bind mounts yet."""
     request = await deploy_request(project, options, warn)
-    request = await with_missing_folders(client, project, request)
+    request = await with_moved_apps(client, project, request)
     await check_file_support(client, request, warn)
     return request
 

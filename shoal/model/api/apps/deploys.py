@@ -79,7 +79,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         backup_wait: the seconds to wait for that backup; 0 for the label or the default.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
-        missing_folders: those of `APP_OTHER_FOLDERS` that the client's machine does not have.
+        moved_from: the apps with the same Compose files, whose folders the client lacks.
         confirmed: the risky changes that the user has accepted, by ID or message. Any other
             blocks the deploy. If this field is absent, risky changes are only warnings.
         binds: the local contents of each bind source in the project folder, by path.
@@ -110,7 +110,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     backup_wait: _WaitSeconds = 0
     timeout: int = 0
     origin: ProjectOrigin | None = None
-    missing_folders: tuple[str, ...] = ()
+    moved_from: tuple[str, ...] = ()
     confirmed: tuple[str, ...] | None = None
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     commit: Commit | None = None

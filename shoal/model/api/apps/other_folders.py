@@ -5,6 +5,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.formats.json_names import FullJSON
 
@@ -24,6 +25,10 @@ class OtherFolder(FullJSON, frozen=True, kw_only=True):
 def files_digest(texts: Iterable[str]) -> str:
     """Return the digest of the Compose files that are merged, in the form that is stored."""
     return hashlib.sha256(msgspec.json.encode(list(texts))).hexdigest()
+
+
+def digest_of(written: WrittenProject) -> str:
+    return files_digest(written.texts.get(name, "") for name in written.merged)
 
 
 def earlier_app_advice(app: str, origin: ProjectOrigin, *, is_same_project: bool) -> str:

@@ -66,19 +66,13 @@ async def test_advice_for_a_staging_copy_stops_nothing(shop: AppCluster) -> None
 
 
 @simulated
-async def test_renamed_folder_is_risky_if_it_is_gone_and_has_the_same_file(shop: AppCluster):
-    def folder(directory: str, text: str = "services: {}") -> dict[str, object]:
-        texts = {"compose.yaml": text}
-        written = WrittenProject(directory=directory, merged=tuple(texts), texts=texts)
-        return {"origin": ProjectOrigin(directory=directory), "written": written}
-
-    await shop.deploy(database(), "old", **folder("/old"))
+async def test_renamed_folder_is_risky_if_the_client_names_its_app(shop: AppCluster):
+    await shop.deploy(database(), "old", origin=ProjectOrigin(directory="/old"))
     assert folders(shop, "old") == []
-    (risk,) = await shop.risks(database(), **folder("/shop"), missing_folders=("/old",))
+    (risk,) = await shop.risks(database(), origin=HERE, moved_from=("old",))
     assert "its folder /old is gone" in risk
     assert "volume old_data" in risk
-    assert not await shop.risks(database(), **folder("/shop"), missing_folders=("/other",))
-    assert not await shop.risks(database(), **folder("/shop", "#"), missing_folders=("/old",))
+    assert not await shop.risks(database(), origin=HERE, moved_from=("other",))
 
 
 @simulated

@@ -1,4 +1,4 @@
-"""Which folders of other apps a client reports as gone."""
+"""Which other apps a client reports as moved to its folder."""
 
 import os
 from pathlib import Path
@@ -7,16 +7,17 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from shoal.cli.apps.deploy.renamed_folder import naming_earlier_app, with_missing_folders
+from shoal.cli.apps.deploy.renamed_folder import naming_earlier_app, with_moved_apps
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import ProjectOptions
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.api.apps.other_folders import OtherFolder
+from shoal.model.api.apps.other_folders import OtherFolder, files_digest
+from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument, Unavailable
 
 
-async def test_folder_that_the_user_may_not_read_is_not_gone(
+async def test_app_has_moved_only_if_it_has_the_same_files_and_its_folder_is_gone(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     gone, private, stat = str(tmp_path / "gone"), str(tmp_path / "private"), os.stat
@@ -27,14 +28,18 @@ async def test_folder_that_the_user_may_not_read_is_not_gone(
         return stat(path, **options)
 
     monkeypatch.setattr(os, "stat", refusing)
+    folders = {"here": str(tmp_path), "gone": gone, "private": private, "invalid": "\0"}
     others = [
-        OtherFolder(app="old", origin=ProjectOrigin(directory=folder))
-        for folder in (str(tmp_path), gone, private, "\0")
+        OtherFolder(app=app, origin=ProjectOrigin(directory=folder), has_same_files=True)
+        for app, folder in folders.items()
     ]
+    others.append(OtherFolder(app="different", origin=ProjectOrigin(directory=gone)))
     client = SimpleNamespace(get=AsyncMock(return_value=others))
     project = SimpleNamespace(is_review=False, name="shop")
-    request = await with_missing_folders(client, project, DeployRequest(document={}))
-    assert request.missing_folders == (gone,)
+    written = WrittenProject(merged=("a.yaml",), texts={"a.yaml": "# a", "included.yaml": ""})
+    request = DeployRequest(document={}, written=written)
+    assert (await with_moved_apps(client, project, request)).moved_from == ("gone",)
+    assert client.get.await_args.kwargs["query"] == {"files": files_digest(["# a"])}
 
 
 @pytest.mark.parametrize("failure", [Unavailable("no quorum"), TimeoutError()])
