@@ -239,7 +239,7 @@ async def _with_built_images(
     request: DeployRequest,
     display: Display,
 ) -> DeployRequest:
-    names = services_to_deploy(project, options)
+    names = request.unbuilt
     with masking_errors(project.variables.stored):
         built = await build_images(
             client, project, names, display, no_cache=options.no_cache, pull=options.pull
