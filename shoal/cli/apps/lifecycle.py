@@ -14,7 +14,7 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api.apps.lifecycle import LifecycleRequest
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.shoal_routes import APP_RESTART, APP_START, APP_STOP
-from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
+from shoal.model.errors import InvalidArgument
 
 _COMMANDS = (
     ("stop", APP_STOP, "Stopping", "stop an app or some services; keeps settings and volumes"),
@@ -49,14 +49,11 @@ def add_targets_argument(parser: argparse.ArgumentParser) -> None:
 
 
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
-    try:
-        app, services = await selected_services(client, arguments)
-    except (NotFound, PermissionDenied):  # the latter for a user who is limited to apps
-        if route is not APP_STOP or len(arguments.targets) != 1:
-            raise
-        if (run := await find_run(client, arguments.targets[0], app_flag(arguments))) is None:
-            raise
-        return await remove_run(client, run, arguments.timeout)
+    if route is APP_STOP and len(arguments.targets) == 1:
+        run = await find_run(client, arguments.targets[0], app_flag(arguments))
+        if run is not None:
+            return await remove_run(client, run, arguments.timeout)
+    app, services = await selected_services(client, arguments)
     rollout = RolloutClient(client, app, yes=route is APP_START or arguments.yes)
     request = LifecycleRequest(services=services, timeout=arguments.timeout)
     return await roll_out(rollout, route, request, f"{title} {app}", arguments.progress)

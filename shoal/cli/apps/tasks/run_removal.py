@@ -7,7 +7,12 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.common.error_text import printable
-from shoal.model.api.routes.docker_routes import SERVICE_REMOVE, TASK_INSPECT, TASK_LIST
+from shoal.model.api.routes.docker_routes import (
+    SERVICE_LIST,
+    SERVICE_REMOVE,
+    TASK_INSPECT,
+    TASK_LIST,
+)
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import longest_stop_time
@@ -39,7 +44,7 @@ class _Task(SwarmJSON, frozen=True, kw_only=True):
 async def find_run(client: Client, name: str, app: str) -> Run | None:
     """Return the one-off task with exactly this name; with `app`, only one of that app."""
     query = {"filters": json.dumps({"name": [name]})}
-    for run in await client.get("/services", list[Run], query=query):
+    for run in await client.get(SERVICE_LIST.path(), list[Run], query=query):
         labels = run.spec.labels
         if run.spec.name == name and is_one_off(labels) and app in ("", app_of(labels)):
             return run
