@@ -83,47 +83,63 @@ def forgery_risks(view: View) -> Iterator[str]:
     for group in (HEADERS, PROTOCOL):
         given = (text for name in (HTTP, HTTPS) for text in trusted_by(arguments, name, group))
         sources[f"--traefik-arg with {group}"] = tuple(dict.fromkeys(given))
+    forwarders = _forwarders(view)
     for source, ranges in sources.items():
         for text in ranges:
-            if risk := _risk_of(view, text):
+            if risk := _risk_of(text, forwarders):
                 yield f"{source} trusts {text}, so visitors can forge their IP address: {risk}"
 
 
 def safe_settings(view: View) -> list[str]:
-    """Return the words for `shoal ingress on` that remove the forgeable ranges, and no others.
-
-    The values of other Traefik flags may be secret, so they are left to the reader, except
-    `true` and `false`.
-    """
-    settings, record = view.keyed(IngressSettings, SETTINGS), front_proxies(view)
-
-    def safe(ranges: Iterable[str]) -> list[str]:
-        return [text for text in ranges if not _risk_of(view, text)]
-
-    words = list[str]()
-    lists = {TRUSTED_PROXY: record.trusted, PROXY_PROTOCOL: record.proxy_protocol}
-    for flag, ranges in lists.items():
-        if len(kept := safe(ranges)) < len(ranges):
-            words += flag, ",".join(kept)
-    flags, is_changed = list[str](), False
-    for argument in settings.spec.traefik_arguments if settings is not None else ():
-        places = product((HTTP, HTTPS), (HEADERS, PROTOCOL))
-        trusted = [text for place in places for text in trusted_by([argument], *place)]
-        name, sign, value = argument.lstrip("-").partition("=")
-        if (kept := safe(trusted)) == trusted:
-            is_switch = value.lower() in ("", "true", "false")
-            flags.append(name + sign + (value if is_switch else "VALUE"))
-            continue
-        is_changed = True
-        flags += [f"{name}={','.join(kept)}"] if kept else []
-    for flag in (flags or [""]) if is_changed else ():
-        words += "--traefik-arg", flag
+    """Return the words for `shoal ingress on` that remove only the forgeable ranges."""
+    settings, forwarders = view.keyed(IngressSettings, SETTINGS), _forwarders(view)
+    arguments = settings.spec.traefik_arguments if settings is not None else ()
+    words = list(_safe_lists(front_proxies(view), forwarders))
+    for argument in _safe_traefik_arguments(arguments, forwarders):
+        words += "--traefik-arg", argument
     return words
 
 
-def _risk_of(view: View, text: str) -> str:
+def _safe_lists(record: FrontProxies, forwarders: list[str]) -> Iterator[str]:
+    """Yield the flag and the new value of each list that has a forgeable range."""
+    lists = {TRUSTED_PROXY: record.trusted, PROXY_PROTOCOL: record.proxy_protocol}
+    for flag, ranges in lists.items():
+        if len(kept := _safe_ranges(ranges, forwarders)) < len(ranges):
+            yield flag
+            yield ",".join(kept)
+
+
+def _safe_traefik_arguments(arguments: Iterable[str], forwarders: list[str]) -> list[str]:
+    """Return all of Traefik's arguments if one has to change; [""] removes them all.
+
+    The values of the other arguments may be secret, so they are left to the reader, except
+    `true` and `false`.
+    """
+    safe: list[str] = []
+    is_changed = False
+    for argument in arguments:
+        places = product((HTTP, HTTPS), (HEADERS, PROTOCOL))
+        trusted = [text for place in places for text in trusted_by([argument], *place)]
+        name, sign, value = argument.lstrip("-").partition("=")
+        if (kept := _safe_ranges(trusted, forwarders)) == trusted:
+            is_switch = value.lower() in ("", "true", "false")
+            safe.append(name + sign + (value if is_switch else "VALUE"))
+            continue
+        is_changed = True
+        if kept:
+            safe.append(f"{name}={','.join(kept)}")
+    if not is_changed:
+        return []
+    return safe or [""]
+
+
+def _safe_ranges(ranges: Iterable[str], forwarders: list[str]) -> list[str]:
+    return [text for text in ranges if not _risk_of(text, forwarders)]
+
+
+def _risk_of(text: str, forwarders: list[str]) -> str:
     try:
-        return forgery_risk(text, _forwarders(view))
+        return forgery_risk(text, forwarders)
     except ValueError:  # Traefik does not start, which the status reports
         return ""
 
