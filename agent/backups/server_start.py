@@ -8,6 +8,7 @@ from agent.backups.served_directories import served_directories
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.network.connections.listening_sockets import open_ports
+from shoal.common.aio.concurrent import alongside
 from shoal.common.linux.process_files import STATE, stat_fields
 from shoal.model.errors import Conflict, NotFound
 
@@ -16,6 +17,9 @@ _IDLE_POLLS = 20
 _FURTHER_IDLE_POLLS = 40
 _MOST_POLLS = 240
 """For a script that waits without a pause."""
+_MOST_POLLS_FOR_UNKNOWN_SERVER = 2400
+"""Ten minutes, since nothing else waits for that server. A busy program may never listen."""
+_UNEXPLAINED_SECONDS = 10
 
 
 class Delay(str):
@@ -38,12 +42,26 @@ async def starts_server(
     return await _reaches(engine, container, served_directories, _FURTHER_IDLE_POLLS)
 
 
-async def wait_for_unknown_server(engine: Engine, container: Container) -> None:
+async def wait_for_unknown_server(
+    engine: Engine, container: Container, on_delay: Callable[[], Awaitable[None]]
+) -> None:
     """Wait until a program opens a TCP port, exits, or has only waited for some seconds.
 
     Ports on loopback do not count: an image may run a server there to create its database.
+    `on_delay` is called once, after some seconds.
     """
-    await _reaches(engine, container, lambda pids: pids and open_ports(pids[0]))
+
+    def is_listening(pids: Sequence[int]) -> bool:
+        return bool(pids and open_ports(pids[0]))
+
+    async def explain() -> None:
+        await asyncio.sleep(_UNEXPLAINED_SECONDS)
+        await on_delay()
+
+    async with alongside(explain()):
+        await _reaches(
+            engine, container, is_listening, most_polls=_MOST_POLLS_FOR_UNKNOWN_SERVER
+        )
 
 
 async def _reaches(
@@ -51,13 +69,14 @@ async def _reaches(
     container: Container,
     condition: Callable[[Sequence[int]], object],
     idle_polls: int = _IDLE_POLLS,
+    most_polls: int = _MOST_POLLS,
 ) -> bool:
     """Wait until the container's processes meet a blocking condition.
 
     Time in which a process computes or uses the disk is not waiting, so a slow host gets the
     same answer.
     """
-    for _ in range(_MOST_POLLS):
+    for _ in range(most_polls):
         if not container.state.running or not idle_polls:
             break
         with suppress(Conflict, NotFound):  # it has just exited

@@ -169,12 +169,12 @@ class TemporaryService:
         """Start the service's command, or only the server if that command starts none."""
         self._report(f"starting a temporary {self._loader.service}")
         container = await self._start(volume, staged)
+        on_delay = partial(self._report_delay, container)
         is_unknown = self._kind is DumpFormat.CUSTOM and self.database is None
         if is_unknown and container.health is None:
-            await wait_for_unknown_server(self._engine, container)
+            await wait_for_unknown_server(self._engine, container, on_delay)
         if self.database is None or self.bypassed:
             return container
-        on_delay = partial(self._report_delay, container)
         if await starts_server(self._engine, container, on_delay):
             return container
         # Before an upgrade's swap, an exit may mean that the command does not fit the version.

@@ -34,11 +34,16 @@ _NODE = NodeID("n1")
 
 
 class Bench:
-    """Services on one node, and one repository for the snapshots of all their volumes."""
+    """Services on one node, and one repository for the snapshots of all their volumes.
+
+    Attributes:
+        steps: what the restores have shown to their users.
+    """
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self.cluster = cluster
         self.directory = directory
+        self.steps: list[str] = []
         self._sealer = Sealer(bytes(32))
         self._secrets: list[Secret] = []
         self._services: list[str] = []
@@ -143,10 +148,18 @@ class Bench:
         async with (
             self.repository() as repository,
             self._jobs().stage_restore(
-                _NODE, volume, repository, snapshot, labels=saved.content.labels
+                _NODE,
+                volume,
+                repository,
+                snapshot,
+                labels=saved.content.labels,
+                show=self._show,
             ) as staged,
         ):
             yield staged
+
+    async def _show(self, step: str) -> None:
+        self.steps.append(step)
 
     async def restore(self, saved: BackedUp, service: str) -> tuple[str, ...]:
         """Restore into a service's volume, and start the service; return the warnings."""
