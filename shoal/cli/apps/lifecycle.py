@@ -6,8 +6,8 @@ from functools import partial
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
-from shoal.cli.apps.targets import find_target, qualified_name, target_name
-from shoal.cli.apps.tasks.run_removal import find_run, remove_run
+from shoal.cli.apps.targets import find_target, qualified_name, reads_of_target, target_name
+from shoal.cli.apps.tasks.run_removal import find_run, remove_run, runs_read
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands, add_command, set_action
@@ -50,7 +50,9 @@ def add_targets_argument(parser: argparse.ArgumentParser) -> None:
 
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
     if route is APP_STOP and len(arguments.targets) == 1:
-        run = await find_run(client, arguments.targets[0], app_flag(arguments))
+        (name,) = arguments.targets
+        client.read_ahead(runs_read(name), *reads_of_target(arguments, name))
+        run = await find_run(client, name, app_flag(arguments))
         if run is not None:
             return await remove_run(client, run, arguments.timeout)
     app, services = await selected_services(client, arguments)

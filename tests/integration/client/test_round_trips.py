@@ -39,6 +39,7 @@ ANSWERS = {
     f"{SHOP}/history": [],
     f"{SHOP}/plan": Plan(),
     f"{SHOP}/deploy": DeployEvent(verdict=DEPLOYED),
+    f"{SHOP}/stop": DeployEvent(verdict=DEPLOYED),
 }
 
 
@@ -80,6 +81,8 @@ def sent(hosts, tmp_path, monkeypatch):
         ("ps", 2),
         ("ps shop", 4),
         ("deploy", 3),
+        ("app stop shop", 3),
+        ("app stop shop/web", 3),
     ],
 )
 def test_command_stays_within_its_round_trips(sent, command, count):

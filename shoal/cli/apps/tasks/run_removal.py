@@ -4,7 +4,7 @@ import json
 from contextlib import suppress
 from functools import partial
 
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, Query
 from shoal.cli.client.follower import Follower
 from shoal.common.error_text import printable
 from shoal.model.api.routes.docker_routes import (
@@ -41,10 +41,15 @@ class _Task(SwarmJSON, frozen=True, kw_only=True):
     status: _Status
 
 
+def runs_read(name: str) -> tuple[str, Query]:
+    """Return the path and the query of `find_run`."""
+    return SERVICE_LIST.path(), {"filters": json.dumps({"name": [name]})}
+
+
 async def find_run(client: Client, name: str, app: str) -> Run | None:
     """Return the one-off task with exactly this name; with `app`, only one of that app."""
-    query = {"filters": json.dumps({"name": [name]})}
-    for run in await client.get(SERVICE_LIST.path(), list[Run], query=query):
+    path, query = runs_read(name)
+    for run in await client.get(path, list[Run], query=query):
         labels = run.spec.labels
         if run.spec.name == name and is_one_off(labels) and app in ("", app_of(labels)):
             return run
