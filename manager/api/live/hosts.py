@@ -14,6 +14,7 @@ from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, read_containers, read_inventory
+from manager.apps.plan.container_data import node_data_risks
 from manager.operations.lookup import find_node
 from manager.operations.volume_reports import await_removal_report
 from manager.store.tables import tables_of
@@ -60,7 +61,13 @@ class HostHandlers:
         node = find_node(self._view, call.parts["id"])
         today = await asyncio.to_thread(tables_of, self._view.objects())
         now, ids = self._backend.clock.now(), self._backend.operations.ids
-        return call.json(await asyncio.to_thread(forecast, today, node, now, ids))
+        found = await asyncio.to_thread(forecast, today, node, now, ids)
+        # Only on request: an open dashboard page repeats its forecast, and `shoal node rm` of
+        # earlier releases fails in a script for any risk.
+        if event == "drain" and call.flag("search"):
+            lost = await node_data_risks(self._view, node.id, self._backend.ask_agent)
+            found = replace(found, risks=(*found.risks, *lost))
+        return call.json(found)
 
     @handles(shoal_routes.NODE_LABEL_FORECAST)
     async def label_forecast(self, call: Call) -> web.StreamResponse:

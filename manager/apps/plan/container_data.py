@@ -52,6 +52,20 @@ async def removal_warnings(view: View, app: str, ask: AskAgent) -> tuple[str, ..
     )
 
 
+async def node_data_risks(view: View, node: NodeID, ask: AskAgent) -> tuple[RiskyChange, ...]:
+    """Return the risks of draining a node. It has several apps, so they give full names."""
+    services = (view.service(task.service_id) for task in view.tasks_of_node(node))
+    specs: dict[str, ServiceSpec] = {s.id: s.spec for s in services if s is not None}
+    found = await _data_at_risk(view, specs, ask, only_on=node)
+    texts = {specs[key].name: _replacement(specs[key], own) for key, own in found.items()}
+    return tuple(
+        RiskyChange(
+            kind=RiskKind.OUTSIDE_VOLUMES, service=name, message=f"service {name}: {text}"
+        )
+        for name, text in sorted(texts.items())
+    )
+
+
 async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> DeployPlan:
     """Add a warning for each service whose containers the plan replaces with data in them.
 
@@ -110,14 +124,19 @@ def _deletion(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
 
 
 async def _data_at_risk(
-    view: View, services: Mapping[str, ServiceSpec], ask: AskAgent
+    view: View,
+    services: Mapping[str, ServiceSpec],
+    ask: AskAgent,
+    *,
+    only_on: NodeID | None = None,
 ) -> dict[str, list[FoundData]]:
     """Return the data in running containers by service ID, as far as nodes respond."""
     specs = {key: spec for key, spec in services.items() if rule.is_checked(view, spec)}
     of_nodes: dict[NodeID, set[str]] = {}
     for service_id in specs:
         for node in _nodes_to_ask(view, ServiceID(service_id)):
-            of_nodes.setdefault(node, set()).add(service_id)
+            if only_on in (None, node):
+                of_nodes.setdefault(node, set()).add(service_id)
     queries = NodeQueries(ask, _SECONDS)
     usages = await run_all(
         queries.read_or_none(node, _target(asked), HostUsage)

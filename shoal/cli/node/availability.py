@@ -49,7 +49,7 @@ def add_commands(commands: Subcommands) -> None:
 
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     path = NODE_FORECAST.path(id=arguments.node)
-    forecast = await client.get(path, HostForecast, query={"event": "drain"})
+    forecast = await client.get(path, HostForecast, query={"event": "drain", "search": "1"})
     if forecast.services:
         print_table(("SERVICE", "TASKS", "EFFECT"), map(_row, forecast.services))
         _print_obstacles(forecast)

@@ -32,6 +32,7 @@ _DRAIN_SECONDS = 600
 _NAMED = 8
 _STARTING = ("assigned", "accepted", "preparing")
 _ALIVE = (*_STARTING, "ready", "starting", "running")
+_CAUTIONS = (RiskKind.MIGRATION_ENDED, RiskKind.OUTSIDE_VOLUMES)
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -54,11 +55,11 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     async with remaining_manager(client, nodes) as cluster:
         cluster_id = (await swarm_state(cluster)).cluster.key
         losses = await _losses(cluster, nodes)
-        migrations = await _migrations(cluster, nodes)
+        cautions = await _cautions(cluster, nodes)
         if losses or has_terminal():
-            await confirm_warnings([*migrations, *losses], "remove", is_confirmed=arguments.yes)
+            await confirm_warnings([*cautions, *losses], "remove", is_confirmed=arguments.yes)
         else:  # as in a drain, these alone do not stop a script
-            await confirm_warnings(migrations, "remove", is_confirmed=True)
+            await confirm_warnings(cautions, "remove", is_confirmed=True)
         for node in nodes:  # first, because the cluster may refuse it
             if node.is_manager or not node.has_its_role:
                 print(f"Demoting {node.name}.", flush=True)
@@ -83,15 +84,17 @@ async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     return losses
 
 
-async def _migrations(cluster: Client, nodes: Sequence[Node]) -> list[str]:
-    """Return the warnings about tasks on these nodes that may be migrating data."""
-    risks = [risk for node in nodes for risk in (await _forecast(cluster, node)).risks]
-    return sorted({risk.message for risk in risks if risk.kind == RiskKind.MIGRATION_ENDED})
+async def _cautions(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+    """Return the warnings about tasks that may be migrating, or have data outside volumes."""
+    forecasts = [await _forecast(cluster, node, searches=True) for node in nodes]
+    risks = (risk for forecast in forecasts for risk in forecast.risks)
+    return sorted({risk.message for risk in risks if risk.kind in _CAUTIONS})
 
 
-async def _forecast(cluster: Client, node: Node) -> HostForecast:
+async def _forecast(cluster: Client, node: Node, *, searches: bool = False) -> HostForecast:
     path = shoal_routes.NODE_FORECAST.path(id=node.id)
-    return await cluster.get(path, HostForecast, query={"event": "drain"})
+    query = {"event": "drain", "search": str(int(searches))}
+    return await cluster.get(path, HostForecast, query=query)
 
 
 async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
@@ -124,7 +127,7 @@ async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
         losses += (
             risk.message
             for risk in forecast.risks
-            if risk.service not in stuck and risk.kind != RiskKind.MIGRATION_ENDED
+            if risk.service not in stuck and risk.kind not in _CAUTIONS
         )
     return losses
 

@@ -1,6 +1,7 @@
 """The manager's node routes: forecasts, maintenance and inventory.
 
 GET    /shoal/v1/nodes/ID/forecast?event=drain|loss    HostForecast; changes nothing
+       &search=1                       a drain's risks include data outside volumes
 POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
 POST   /shoal/v1/nodes/ID/labels/forecast              NodeLabels -> LabelForecast
 POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not connected

@@ -243,7 +243,8 @@ SERVICE_SET_SECRET = Route("POST", "/shoal/v1/services/{id}/secret", ADMIN, feat
 NODE_FORECAST = Route(
     "GET", "/shoal/v1/nodes/{id}/forecast", VIEWER, stream=True, feature="hosts"
 )
-"""Preview a node's drain or loss: `?event=drain` or `loss`."""
+"""Preview a node's drain or loss: `?event=drain` or `loss`. With `search=1`, the risks of a
+drain include data outside volumes."""
 NODE_SET_AVAILABILITY = Route(
     "POST", "/shoal/v1/nodes/{id}/availability", ADMIN, feature="hosts"
 )

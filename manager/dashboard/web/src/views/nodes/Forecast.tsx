@@ -9,14 +9,26 @@ import { link } from "@/router";
 import { Badge, Loaded, Notice, type Tone } from "@/ui";
 import { Risks } from "@/views/spec/Risks";
 
-export function Forecast({ node, event }: { node: NodeRow; event: "drain" | "loss" }) {
+/** With `searches`, the node also looks for data outside volumes, which is too costly for a page that stays open. */
+export function Forecast({
+  node,
+  event,
+  searches,
+}: {
+  node: NodeRow;
+  event: "drain" | "loss";
+  searches?: boolean;
+}) {
   const { nodes, services, revisions } = useLive();
   const basis = JSON.stringify([
     revisions?.Objects,
     nodes.map(({ State, Availability, Role, Labels, Tasks }) => [State, Availability, Role, Labels, Tasks]),
     services.map(({ Running }) => Running),
   ]);
-  const forecast = useGet<HostForecast>(path`/shoal/v1/nodes/${node.ID}/forecast?event=${event}`, basis);
+  const forecast = useGet<HostForecast>(
+    path`/shoal/v1/nodes/${node.ID}/forecast?event=${event}&search=${searches ? "1" : "0"}`,
+    basis,
+  );
   return (
     <Loaded from={forecast}>
       {(found) => {

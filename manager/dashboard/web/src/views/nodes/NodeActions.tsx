@@ -37,7 +37,7 @@ export function NodeActions({ node }: { node: NodeRow }) {
           title={`Drain ${Name}`}
           needs="admin"
           shortcut="d"
-          confirm={<Forecast node={node} event="drain" />}
+          confirm={<Forecast node={node} event="drain" searches />}
           run={set("drain")}
           done={`Draining ${Name}`}
         />
