@@ -10,6 +10,7 @@ from pathlib import Path
 from agent.backups.backup import VolumeBackup
 from agent.backups.dump_loading import DumpLoading
 from agent.backups.files import snapshots
+from agent.backups.files.saved_versions import saved_postgres_versions
 from agent.backups.files.tunnels import RepositoryTunnels
 from agent.backups.restore_size import restore_size
 from agent.backups.restore_test import RestoreTest
@@ -87,8 +88,7 @@ class VolumeJobs:
         """Restore a snapshot beside its volume; `swap` can use it during the block."""
         self._check(job)
         if job.only_checks:
-            await self._check_readable(job)
-            yield Staged(id="")
+            yield Staged(id="", postgres_versions=await self._check_snapshot(job))
             return
         async with staging_directory(self._engine) as directory:
             async with self._tunnels.restic(job.access) as restic:
@@ -220,11 +220,14 @@ class VolumeJobs:
         with suppress(NotFound):  # the swap creates it
             plain_volume(self._engine, job.volume)
 
-    async def _check_readable(self, job: RestoreJob) -> None:
+    async def _check_snapshot(self, job: RestoreJob) -> dict[str, str]:
+        """Fail unless the job can begin; return the PostgreSQL versions of saved files."""
         async with self._tunnels.restic(job.access) as restic:
             await stored_size(restic.urgent(), job.snapshot)
-        if job.loader is not None:
-            await self._temporary(job.loader, job.format).fetch_images(job.volume)
+            if job.loader is None:
+                return await saved_postgres_versions(restic.urgent(), job.snapshot)
+        await self._temporary(job.loader, job.format).fetch_images(job.volume)
+        return {}
 
     async def _restore(
         self, job: RestoreJob, restic: Restic, directory: Path, report: Report

@@ -17,10 +17,11 @@ from agent.volumes.seeding.volume_files import (
     reopen,
 )
 
-_FILE = "PG_VERSION"
+VERSION_FILE = "PG_VERSION"
 _VERSION = re.compile(rb"[1-9]\d{0,2}(\.\d)?")
-_MAX_DEPTH = 3
-_MAX_ENTRIES = 200
+MAX_VERSION_BYTES = 16
+MAX_DEPTH = 3
+MAX_ENTRIES = 200
 """Of one directory, and of directories in all."""
 
 
@@ -33,7 +34,7 @@ def postgres_versions(root: Path, directory: str) -> dict[str, str]:
         OSError: `directory` is behind a link, or its version cannot be read.
     """
     found, waiting = {}, deque([(directory, 0)])
-    for _ in range(_MAX_ENTRIES):
+    for _ in range(MAX_ENTRIES):
         if not waiting:
             break
         path, depth = waiting.popleft()
@@ -43,25 +44,31 @@ def postgres_versions(root: Path, directory: str) -> dict[str, str]:
         ):
             if version := _version(opened):
                 found[path] = version
-            elif depth < _MAX_DEPTH:
+            elif depth < MAX_DEPTH:
                 waiting += ((posixpath.join(path, n), depth + 1) for n in _directories(opened))
     return found
+
+
+def version_in(content: bytes) -> str:
+    """Return the major version that the content of a `PG_VERSION` names, or an empty string."""
+    text = content.strip()
+    return text.decode() if _VERSION.fullmatch(text) else ""
 
 
 def _directories(parent: int) -> list[str]:
     with os.scandir(parent) as entries:
         return sorted(
             entry.name
-            for entry in islice(entries, _MAX_ENTRIES)
+            for entry in islice(entries, MAX_ENTRIES)
             if entry.is_dir(follow_symlinks=False) and entry.name.isprintable()
         )
 
 
 def _version(directory: int) -> str:
-    with suppress(FileNotFoundError), open_entry(directory, _FILE) as entry:
+    with suppress(FileNotFoundError), open_entry(directory, VERSION_FILE) as entry:
         if stat.S_ISREG(os.fstat(entry).st_mode):
             with closing_descriptor(reopen(entry, os.O_RDONLY)) as file:
-                if _VERSION.fullmatch(text := os.read(file, 16).strip()):
-                    return text.decode()
-        raise OSError(errno.EINVAL, f"{_FILE} does not name a version")
+                if version := version_in(os.read(file, MAX_VERSION_BYTES)):
+                    return version
+        raise OSError(errno.EINVAL, f"{VERSION_FILE} does not name a version")
     return ""

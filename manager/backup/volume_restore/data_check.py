@@ -1,4 +1,4 @@
-"""Refuses staged files that a service's PostgreSQL would not open, by the rules of a deploy."""
+"""Refuses saved files that a service's PostgreSQL would not open, by the rules of a deploy."""
 
 from collections.abc import Mapping
 from datetime import datetime
@@ -14,6 +14,7 @@ from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.credentials import registry_auth_of
 from manager.state.view import adopted_volumes
+from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.volume_backups import DUMP, RestoredVolume
@@ -21,10 +22,11 @@ from shoal.model.defaults import is_job
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import CHECK_DATA, is_on
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
 
 
 class StagedFiles(NamedTuple):
-    """A staged snapshot.
+    """A snapshot that a node has staged, or has checked before the present data is deleted.
 
     Attributes:
         versions: the major versions of PostgreSQL's data directories, by path.
@@ -33,6 +35,11 @@ class StagedFiles(NamedTuple):
 
     versions: Mapping[str, str]
     replaced_at: datetime | None
+
+    @classmethod
+    def of(cls, snapshot: Snapshot, versions: Mapping[str, str]) -> "StagedFiles":
+        is_undo = snapshot.tags.get("reason") == BEFORE_RESTORE
+        return cls(versions, snapshot.time if is_undo else None)
 
 
 class DataCheck:

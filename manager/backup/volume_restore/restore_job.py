@@ -234,15 +234,13 @@ class RestoreJob:
             is_resumed = self._restore.has_begun_swapping
             replaced: list[KeptSnapshot] = []
             if self._deletes_first:
-                for volume in () if is_resumed else volumes:
-                    await self._step(f"Checking the backup of {volume.repository}")
-                    found = await find_backup(source, volume)
-                    await tools.node_jobs.check_restore(volume.node_id, volume.volume, *found)
+                if not is_resumed:
+                    await self._check_before_deletion(source, volumes)
                 await self._stop_and_save(volumes, holds)
                 stack.enter_context(replacing_data())
                 await self._delete_present_data(volumes, holds)
             staged = [await self._stage(stack, source, volume) for volume in volumes]
-            if self._swap is None and not is_resumed:
+            if self._swap is None and not (is_resumed or self._deletes_first):
                 await self._check_data(volumes)
             await self._check_still_wanted(volumes)
             if not self._deletes_first:
@@ -278,6 +276,19 @@ class RestoreJob:
                 volumes=tuple(done),
                 has_begun_swapping=False,
             )
+
+    async def _check_before_deletion(
+        self, source: Repositories, volumes: Sequence[RestoredVolume]
+    ) -> None:
+        """Refuse now whatever can be known without the download."""
+        for volume in volumes:
+            await self._step(f"Checking the backup of {volume.repository}")
+            repository, snapshot = await find_backup(source, volume)
+            versions = await self._tools.node_jobs.check_restore(
+                volume.node_id, volume.volume, repository, snapshot
+            )
+            self._staged_files[volume] = StagedFiles.of(snapshot, versions)
+        await self._check_data(volumes)
 
     async def _stop_and_save(
         self, volumes: Sequence[RestoredVolume], holds: RestoreHolds
@@ -404,10 +415,7 @@ class RestoreJob:
                 show=self._step,
             )
         )
-        is_undo = snapshot.tags.get("reason") == BEFORE_RESTORE
-        self._staged_files[volume] = StagedFiles(
-            staged.postgres_versions, snapshot.time if is_undo else None
-        )
+        self._staged_files[volume] = StagedFiles.of(snapshot, staged.postgres_versions)
         await self._warn(staged.warnings)
         return staged
 

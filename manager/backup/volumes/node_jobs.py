@@ -185,15 +185,21 @@ class NodeJobs:
 
     async def check_restore(
         self, node: NodeID, volume: str, repository: Repository, snapshot: Snapshot
-    ) -> None:
-        """Have the node read a snapshot's directories, and fetch the images that load it."""
+    ) -> Mapping[str, str]:
+        """Have the node read a snapshot's directories, and fetch the images that load it.
+
+        Returns the major versions of PostgreSQL's data directories in it, by path.
+        """
         async with (
             self._restore_job(node, volume, repository, snapshot) as job,
             AsyncExitStack() as request,
         ):
-            await self._run(
+            result, _ = await self._run(
                 request, node, shoal_routes.JOB_STAGE, replace(job, only_checks=True)
             )
+        if result.staged is None:
+            raise Unavailable(f"node {self._name(node)} reported no result")
+        return result.staged.postgres_versions
 
     @asynccontextmanager
     async def _restore_job(

@@ -78,6 +78,7 @@ class RestoreJob(FullJSON, frozen=True, kw_only=True):
         size: the snapshot's bytes; 0 if they are unknown.
         way: what the user can do if the disk has no room for it.
         only_checks: stage nothing, and fail if the snapshot or the loader's image is missing.
+            The result has the PostgreSQL versions of a snapshot of files.
     """
 
     volume: str

@@ -197,8 +197,9 @@ class Disks:
             raise self.tested
         return self.tested
 
-    async def check_restore(self, _node, volume, _repository, _snapshot):
+    async def check_restore(self, _node, volume, repository, snapshot):
         await self._work(volume)
+        return self.postgres_versions.get(repository.saved[snapshot.id][1], {})
 
     @asynccontextmanager
     async def stage_restore(self, node, volume, repository, found, **_options):

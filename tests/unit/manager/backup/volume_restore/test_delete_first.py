@@ -5,8 +5,15 @@ import asyncio
 import pytest
 
 from manager.backup.volume_restore.room import RestoreRoom
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import FailedPrecondition
+from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
+from tests.unit.manager.backup.volume_restore.test_restore_verdict import (
+    backed_up,
+    postgres,
+    task_ids,
+)
 
 
 @simulated
@@ -20,10 +27,11 @@ async def test_node_that_reports_no_room_cannot_delete_first(apps) -> None:
         await room.check(volumes, deletes_first=True)
 
 
-async def scheduled(apps) -> None:
-    async def fits(*_) -> list[str]:
-        return []
+async def fits(*_) -> list[str]:
+    return []
 
+
+async def scheduled(apps) -> None:
     await apps.deploy(app_with("files"))
     await apps.schedule()
     apps.write(shop_files="later")
@@ -54,3 +62,37 @@ async def test_nothing_stops_or_is_deleted_for_a_backup_that_cannot_be_read(apps
     assert "input/output error" in restore.error
     assert "deleted" not in restore.error
     assert (apps.content("shop_files"), restore.has_stopped) == ("later", False)
+
+
+async def postgres_17_with_files_of_16(apps, content: str) -> None:
+    await report_abilities(apps.manager, OWN_CAPABILITIES)
+    await backed_up(apps, postgres(17))
+    apps.disks.postgres_versions[content] = {"": "16"}
+    apps.handlers._check_room = fits
+
+
+@simulated
+async def test_other_postgres_version_is_refused_before_anything_stops(apps) -> None:
+    await postgres_17_with_files_of_16(apps, "old")
+    before = task_ids(apps, "data")
+    restore = await apps.restore(delete_first=True, skip_backup=True)
+    assert "17 cannot open the files of PostgreSQL 16" in restore.error
+    assert (apps.content("shop_data"), task_ids(apps, "data")) == ("present", before)
+    assert restore.error.endswith("No volume was changed.")
+    assert not restore.has_stopped
+
+
+@simulated
+async def test_skipped_data_check_warns_once_and_restores(apps) -> None:
+    await postgres_17_with_files_of_16(apps, "old")
+    restore = await apps.restore(delete_first=True, skip_data_check=True)
+    assert (restore.error, apps.content("shop_data")) == ("", "old")
+    assert sum("does not fit service" in step for step in restore.steps) == 1
+
+
+@simulated
+async def test_undo_for_an_unchanged_service_is_not_refused(apps) -> None:
+    await postgres_17_with_files_of_16(apps, "present")
+    undo = (await apps.restore(delete_first=True)).undo
+    restore = await apps.restore(backup=undo, delete_first=True)
+    assert (restore.error, apps.content("shop_data")) == ("", "present")
