@@ -17,11 +17,16 @@ from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.model.api.routes import shoal_routes
-from shoal.model.cluster_backups import HostState
+from shoal.model.cluster_backups import HostState, backup_exceeds_quota
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats.units import parse_size
 from shoal.model.objects import NodeDescription, NodeReport
 
-_SNAPSHOT_BYTES = 1 << 30
+_UPLOAD_PER_QUOTA = 2
+"""Limits an upload, as a multiple of `store_quota`. The manager applies the exact limit.
+
+A backup of data that does not compress is slightly larger than that data.
+"""
 _LINE_BYTES = 512 << 10
 
 
@@ -50,7 +55,7 @@ class RestoreHandlers:
     async def restore(self, call: Call) -> web.StreamResponse:
         has_origin = call.flag("origin")
         answer = await self._commands.restore_backup(
-            await _snapshot(call, after_line=has_origin),
+            await self._snapshot(call, after_line=has_origin),
             await self._state(),
             call.text("advertise"),
             force=call.flag("force"),
@@ -60,7 +65,7 @@ class RestoreHandlers:
 
     @handles(shoal_routes.RECREATE)
     async def recreate(self, call: Call) -> web.StreamResponse:
-        body = await _snapshot(call, after_line=True)
+        body = await self._snapshot(call, after_line=True)
         address = call.text("advertise")
         return call.json_bytes(
             await self._commands.recreate(body, await self._state(), address)
@@ -70,7 +75,7 @@ class RestoreHandlers:
     async def verify(self, call: Call) -> web.StreamResponse:
         if self._membership.is_manager:
             return await reverse_proxy.forward(call, self._manager)
-        snapshot = await _snapshot(call)
+        snapshot = await self._snapshot(call)
         state = await self._state()
         return call.json_bytes(await self._commands.verify_backup(snapshot, state))
 
@@ -98,18 +103,18 @@ class RestoreHandlers:
             task_volumes=tuple(task_volumes.of_tasks(self._engine)),
         )
 
-
-async def _snapshot(call: Call, *, after_line: bool = False) -> bytes:
-    """Read the whole backup first, so that a failed upload never stops a manager."""
-    # Not `raw_body`: a large backup over a slow link would exceed its timeout.
-    chunks, size = [], 0
-    async for chunk in call.chunks(1 << 16):
-        chunks.append(chunk)
-        size += len(chunk)
-        if max(size, call.request.content_length or 0) > _SNAPSHOT_BYTES:
-            raise InvalidArgument(f"a backup has {_SNAPSHOT_BYTES} bytes at most")
-    snapshot = await asyncio.to_thread(b"".join, chunks)
-    start = snapshot.find(b"\n", 0, _LINE_BYTES) + 1 if after_line else 0
-    if not snapshot.startswith(b"\x1f\x8b", start):
-        raise InvalidArgument("the body must be the decrypted content of a backup file")
-    return snapshot
+    async def _snapshot(self, call: Call, *, after_line: bool = False) -> bytes:
+        """Read the whole backup first, so that a failed upload never stops a manager."""
+        # Not `raw_body`: a large backup over a slow link would exceed its timeout.
+        chunks, size = [], 0
+        quota = parse_size(self._membership.config.store_quota)
+        async for chunk in call.chunks(1 << 16):
+            chunks.append(chunk)
+            size += len(chunk)
+            if max(size, call.request.content_length or 0) > _UPLOAD_PER_QUOTA * quota:
+                raise backup_exceeds_quota(quota)
+        snapshot = await asyncio.to_thread(b"".join, chunks)
+        start = snapshot.find(b"\n", 0, _LINE_BYTES) + 1 if after_line else 0
+        if not snapshot.startswith(b"\x1f\x8b", start):
+            raise InvalidArgument("the body must be the decrypted content of a backup file")
+        return snapshot

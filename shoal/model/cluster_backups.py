@@ -6,6 +6,7 @@ from datetime import datetime
 import msgspec
 
 from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import TaskID
 from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
@@ -143,3 +144,10 @@ class RestoreReport(FullJSON, frozen=True, kw_only=True):
     incarnation: int
     kept_tasks: int
     notes: tuple[str, ...]
+
+
+def backup_exceeds_quota(quota: int) -> InvalidArgument:
+    """Return the refusal of a backup that does not fit into a store of `quota` bytes."""
+    return InvalidArgument(
+        f"the backup exceeds this host's store_quota of {quota} B: raise it in host.toml"
+    )

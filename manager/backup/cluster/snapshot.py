@@ -21,7 +21,7 @@ from manager.store.commit import MAX_BYTES, MAX_OPS
 from manager.store.kv import KV, MAX_REQUEST_BYTES, Compacted, KeyValue, Prefix, Put, pages
 from manager.store.memory import Entry, Memory
 from shoal import __version__
-from shoal.model.cluster_backups import Contents
+from shoal.model.cluster_backups import Contents, backup_exceeds_quota
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 from shoal.model.mesh import MeshMember, MeshSettings, MeshTopology
 from shoal.model.objects import Cluster, Node
@@ -134,9 +134,7 @@ async def read_snapshot(chunks: AsyncIterable[bytes], quota: int) -> Snapshot:
             records.append(record := msgspec.json.decode(line, type=Record))
             size += len(record.key) + len(record.value)
             if size > quota:
-                raise InvalidArgument(
-                    f"the backup exceeds this host's store_quota of {quota} B"
-                )
+                raise backup_exceeds_quota(quota)
     except (msgspec.MsgspecError, zlib.error, UnicodeError) as error:
         raise InvalidArgument(f"{_NOT_A_BACKUP}: {error}") from error
     try:

@@ -15,6 +15,7 @@ from manager.backup.volumes.storages import Storages
 from manager.store.codec import encode_object
 from manager.store.encryption import Sealer
 from manager.store.keys import object_key
+from shoal.common.host.config import HostConfig
 from shoal.model.backups.recreation import Origin
 from shoal.model.cluster_backups import Credentials
 from tests.simulation.virtual_time import virtual_test
@@ -31,7 +32,8 @@ async def test_host_passes_the_passphrase_on():
     body = msgspec.json.encode(origin) + b"\n" + snapshot
     call = Mock(chunks=lambda _: chunks_of(body), flag="origin".__eq__)
     call.request.content_length = len(body)
-    handlers = RestoreHandlers(Mock(), commands := AsyncMock(), Mock(), Path("unused.sock"))
+    node, commands = Mock(config=HostConfig()), AsyncMock()
+    handlers = RestoreHandlers(node, commands, Mock(), Path("unused.sock"))
     handlers._state = AsyncMock()
     await handlers.restore(call)
     sent = commands.restore_backup.call_args
