@@ -88,7 +88,8 @@ async def test_failed_login_has_the_status_of_ssh_and_only_its_reason(url, login
     add_options(tmp_path, "BatchMode yes\n")
     assert (await reason(f"ssh://127.0.0.1:{free_port()}")).endswith("Connection refused")
     (tmp_path / "key.pub").unlink()  # the authorized keys
-    assert await reason(url) == "root@127.0.0.1: Permission denied (publickey)."
+    refusal = "root@127.0.0.1: Permission denied (publickey). Load your key with `ssh-add KEY`"
+    assert (await reason(url)).startswith(refusal)
     (tmp_path / "known").write_text("")
     assert (await reason(url)).endswith("Host key verification failed.")
 
