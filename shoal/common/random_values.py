@@ -13,8 +13,15 @@ class SystemIds:
 
 
 def new_hex_id() -> str:
-    """Return a container, exec or network ID in Docker's form: 64 hex digits."""
-    return secrets.token_hex(32)
+    """Return a container, exec or network ID in Docker's form: 64 hex digits.
+
+    The first 12 are a container's hostname. They are never all decimal, because a resolver
+    would take that name for an invalid IP address.
+    """
+    while True:
+        candidate = secrets.token_hex(32)
+        if not candidate[:12].isdecimal():
+            return candidate
 
 
 def random_bytes(count: int) -> bytes:
