@@ -30,8 +30,8 @@ async def test_failed_commit_is_one_problem_and_waits_for_sync(cluster: GitClust
         f"Building {commit[:7]}",
     )
     assert [a.command for a in problem.actions] == [
-        "shoal git logs shop",
         "shoal git sync shop",
+        "shoal git logs shop",
     ]
     assert not (await cluster.problems(person("vera", "viewer")))[0].logs
     assert not await cluster.problems(person("bob", "deployer", "blog"))
