@@ -29,7 +29,20 @@ _AFTER_GRACE_SECONDS = 20.0  # for SIGKILL to work, and for plugins to stop
 
 def exit_after(seconds: float) -> None:
     """Force an exit after `seconds`, in case a component hangs."""
-    asyncio.get_running_loop().call_later(seconds, os._exit, 1)
+    asyncio.get_running_loop().call_later(seconds, _exit_now, seconds)
+
+
+def _exit_now(seconds: float) -> None:
+    try:
+        unfinished = sorted(map(_described, asyncio.all_tasks()))
+        _log.error("agent did not stop in time", seconds=seconds, unfinished=unfinished)
+    finally:
+        os._exit(1)
+
+
+def _described(task: "asyncio.Task[object]") -> str:
+    """Most tasks have only a number for a name."""
+    return f"{task.get_name()} {getattr(task.get_coro(), '__qualname__', '')}"
 
 
 async def shut_down(
