@@ -178,8 +178,15 @@ class AppChange:
 
     def called_ports(self, step: ServiceStep, callee: str) -> set[int]:
         """Return the ports with which the new spec's settings name another service."""
-        mentions = chain.from_iterable(self._callees_after.mentions(step.spec).values())
-        return {found.port for found in mentions if found.service == callee and found.port}
+        return _called_ports(self._callees_after, step.spec, callee)
+
+    def presently_called_ports(self, caller: Service, callee: str) -> set[int]:
+        """Return the ports with which a service's present settings name another service."""
+        return _called_ports(self._callees_now, caller.spec, callee)
+
+    @cached_property
+    def _callees_now(self) -> Callees:
+        return Callees(self.view, (s.spec for s in self.view.services_of_app(self.app)))
 
     @cached_property
     def _callees_after(self) -> Callees:
@@ -191,10 +198,9 @@ class AppChange:
         """By service, those that call it now."""
         services = self.view.services_of_app(self.app)
         waits = stored_dependencies(self.view, self.app)
-        callees = Callees(self.view, (service.spec for service in services))
         callers: dict[str, list[Service]] = {}
         for service in services:
-            for name in callees.of(service.spec, waits.get(service.spec.name, ())):
+            for name in self._callees_now.of(service.spec, waits.get(service.spec.name, ())):
                 callers.setdefault(name, []).append(service)
         return callers
 
@@ -206,3 +212,8 @@ def names_with_hostname(spec: ServiceSpec, other: ServiceSpec) -> NamesByNetwork
     if not own or own == others or "{{" in own:
         return names
     return merged(names, dict.fromkeys(names, (own,)))
+
+
+def _called_ports(callees: Callees, spec: ServiceSpec, callee: str) -> set[int]:
+    mentions = chain.from_iterable(callees.mentions(spec).values())
+    return {found.port for found in mentions if found.service == callee and found.port}

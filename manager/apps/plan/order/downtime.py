@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.order.conflicts import published_ports
 from manager.apps.plan.order.drops import Drops
-from manager.apps.plan.order.early_requests import kept_route_gap
+from manager.apps.plan.order.early_requests import kept_route_gap, taken_route_gap
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.state.kept_networks import aliases_of, described, missing_in, names_on
@@ -54,7 +54,7 @@ def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceSte
     if known.stops_app or step.action in (Action.REMOVE, Action.RECREATE):
         return True
     drops_names = missing_in(step.spec, change.present_aliases(step))
-    return bool(drops_names or _why_down(change, known, step))
+    return bool(drops_names or _why_down(change, known, step) or taken_route_gap(change, step))
 
 
 def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
@@ -119,6 +119,8 @@ class _Forecast:
                     " mesh can take it only after the old task has stopped"
                 )
             if gap := kept_route_gap(self._change, step, self._drops.orders[name].kept):
+                yield gap
+            if gap := taken_route_gap(self._change, step):
                 yield gap
             yield from self._port_gaps(step)
             yield from self._network_gaps(step)

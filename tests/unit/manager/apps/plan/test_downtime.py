@@ -182,6 +182,30 @@ def test_service_that_gives_up_its_domain_and_port_is_announced(
     run()
 
 
+@pytest.mark.parametrize(
+    ("upstream", "new_port", "is_announced"),
+    [("web:8080", 80, True), ("web:8080", 8080, False), ("web", 80, False)],
+)
+@pytest.mark.parametrize("keeps_proxy", [False, True])
+def test_service_that_takes_its_proxys_domain_on_another_port_is_announced(
+    upstream, new_port, is_announced, keeps_proxy
+):
+    @simulated
+    async def run(shop):
+        proxy = {"image": "proxy", "environment": {"UPSTREAM": upstream}}
+        await shop.deploy(app(web="web:1", proxy=SITE | proxy))
+        web = SITE | NEW_IMAGE | {"x-shoal-domain": f"shop.test:{new_port}"}
+        gaps = await planned(shop, app(web=web, **({"proxy": proxy} if keeps_proxy else {})))
+        expected = (
+            "web: the domain of proxy may fail until it has moved, unless the new tasks of web"
+            " still listen on port 8080, on which proxy calls them. To avoid that, listen on"
+            " both ports for one deploy"
+        )
+        assert gaps == ([expected] if is_announced else [])
+
+    run()
+
+
 @simulated
 async def test_service_that_gives_up_its_domain_for_an_internal_network_is_announced(shop):
     def behind_proxy(*networks):
