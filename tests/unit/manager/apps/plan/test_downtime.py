@@ -206,6 +206,30 @@ def test_service_that_takes_its_proxys_domain_on_another_port_is_announced(
     run()
 
 
+@pytest.mark.parametrize(
+    ("old_domains", "new_domains", "backend_domain"),
+    [
+        (["shop.test"], ["shop.test"], "shop.test/api"),
+        (["shop.test", "old.test"], ["shop.test"], "shop.test/api"),
+        (["*.shop.test"], ["*.shop.test"], "api.test"),
+    ],
+)
+def test_backend_that_gets_a_route_beside_its_callers_is_not_announced(
+    old_domains, new_domains, backend_domain
+):
+    def caller(domains):
+        routes = [f"{domain}:80" for domain in domains]
+        return SITE | {"x-shoal-domain": routes, "environment": {"RPC": "api:9090"}}
+
+    @simulated
+    async def run(shop):
+        await shop.deploy(app(api="api:1", web=caller(old_domains)))
+        api = SITE | {"image": "api:2", "x-shoal-domain": f"{backend_domain}:8080"}
+        assert await planned(shop, app(api=api, web=caller(new_domains))) == []
+
+    run()
+
+
 @simulated
 async def test_service_that_gives_up_its_domain_for_an_internal_network_is_announced(shop):
     def behind_proxy(*networks):
