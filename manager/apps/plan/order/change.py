@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
-from manager.ingress.handover import possible_specs
+from manager.ingress.handover import covers, possible_specs, targets_of
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
 from manager.state.lifecycle.dependencies import stored_dependencies
@@ -22,6 +22,7 @@ from manager.store.tables import Tables
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_job
+from shoal.model.ingress.handovers import RouteTarget
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service, Task
 from shoal.model.sidecars import network_owner
@@ -147,30 +148,40 @@ class AppChange:
             & (names_on(name, wanted, [network]) - names_on(name, present, [network]))
         }
 
-    def route_takers(self, giver: ServiceStep) -> set[str]:
-        """Return the services whose routes may get a service's requests after the change.
+    def services_on_domains_of(self, step: ServiceStep) -> set[str]:
+        """Return the other services that may have a route on a service's present domains.
 
-        That includes the routes which it keeps because an earlier move has not ended.
+        The order of a change must count them all, because a domain moves as a whole.
         """
-        specs = possible_specs(self.view, giver.before) if giver.before else ()
-        given = {host for spec in specs for host in self._hosts_of(spec)}
+        present = _domains(self._present_targets(step))
         return {
             name
-            for name, hosts in (self._new_hosts.items() if given else ())
-            if name != giver.spec.name
-            if "" in (*given, *hosts) or not given.isdisjoint(hosts)
+            for name, targets in (self._new_targets.items() if present else ())
+            if name != step.spec.name
+            if "" in present | _domains(targets) or present & _domains(targets)
         }
 
-    @cached_property
-    def _new_hosts(self) -> dict[str, set[str]]:
-        remaining = (s for s in self.steps.values() if s.action is not Action.REMOVE)
-        return {s.spec.name: hosts for s in remaining if (hosts := self._hosts_of(s.spec))}
+    def route_takers(self, giver: ServiceStep) -> set[str]:
+        """Return the services that get requests of a route which another one gives up."""
+        given = self._present_targets(giver) - self._new_targets.get(giver.spec.name, set())
+        return {
+            name
+            for name, taken in self._new_targets.items()
+            if name != giver.spec.name
+            if any(covers(old, new) or covers(new, old) for old in given for new in taken)
+        }
 
-    @staticmethod
-    def _hosts_of(spec: ServiceSpec) -> set[str]:
-        """Return a service's domains; "" stands for a route that matches several."""
-        rules = (router.rule for router in routes_of(spec).routers)
-        return {"" if "*" in host else host for rule in rules for host, _ in rule.targets}
+    def _present_targets(self, step: ServiceStep) -> set[RouteTarget]:
+        """That includes the routes which it keeps because an earlier move has not ended."""
+        specs = possible_specs(self.view, step.before) if step.before else ()
+        return {target for spec in specs for target in targets_of(routes_of(spec))}
+
+    @cached_property
+    def _new_targets(self) -> dict[str, set[RouteTarget]]:
+        remaining = (s.spec for s in self.steps.values() if s.action is not Action.REMOVE)
+        return {
+            spec.name: found for spec in remaining if (found := targets_of(routes_of(spec)))
+        }
 
     def new_callees(self, step: ServiceStep) -> set[str]:
         """Return the services that the new spec calls."""
@@ -212,6 +223,11 @@ def names_with_hostname(spec: ServiceSpec, other: ServiceSpec) -> NamesByNetwork
     if not own or own == others or "{{" in own:
         return names
     return merged(names, dict.fromkeys(names, (own,)))
+
+
+def _domains(targets: Iterable[RouteTarget]) -> set[str]:
+    """Return the domains of routes; "" stands for a route that matches several."""
+    return {"" if "*" in host else host for host, _ in targets}
 
 
 def _called_ports(callees: Callees, spec: ServiceSpec, callee: str) -> set[int]:

@@ -147,7 +147,7 @@ class Drops:
         change, name = self._change, dropped.spec.name
         networks = change.networks_of(change.view, dropped.spec)
         networks |= change.present_aliases(dropped).keys()
-        clients = change.route_takers(dropped)
+        clients = change.services_on_domains_of(dropped)
         clients.update(
             n for n, s in change.steps.items() if change.taken_names(dropped.spec, s)
         )

@@ -6,7 +6,7 @@ A spec does not show on which ports a program will listen, so the rollout cannot
 from manager.apps.plan.order.change import AppChange
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.ingress.backends import backend_port
-from manager.ingress.handover import covers, possible_specs, targets_of
+from manager.ingress.handover import targets_of
 from manager.state.kept_networks import aliases_of
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.apps.versions import short_name
@@ -52,7 +52,7 @@ def taken_route_gap(change: AppChange, step: ServiceStep) -> str:
     ports = _taken_ports(change, step)
     for proxy in change.present_callers.get(step.spec.name, ()) if ports else ():
         giver = change.steps.get(proxy.spec.name)
-        if giver is None or not _gives_route(change, giver, step):
+        if giver is None or step.spec.name not in change.route_takers(giver):
             continue
         called = change.presently_called_ports(proxy, step.spec.name)
         if called and called.isdisjoint(ports) and change.running(giver):
@@ -63,16 +63,6 @@ def taken_route_gap(change: AppChange, step: ServiceStep) -> str:
                 " calls them. To avoid that, listen on both ports for one deploy"
             )
     return ""
-
-
-def _gives_route(change: AppChange, giver: ServiceStep, taker: ServiceStep) -> bool:
-    """Whether a service gives up a route whose requests the other one gets."""
-    specs = possible_specs(change.view, giver.before) if giver.before else ()
-    given = {target for spec in specs for target in targets_of(routes_of(spec))}
-    if giver.action is not Action.REMOVE:
-        given -= targets_of(routes_of(giver.spec))
-    taken = targets_of(routes_of(taker.spec))
-    return any(covers(old, new) or covers(new, old) for old in given for new in taken)
 
 
 def _given_up_ports(change: AppChange, step: ServiceStep) -> set[int]:

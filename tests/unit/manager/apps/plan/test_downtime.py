@@ -230,6 +230,19 @@ def test_backend_that_gets_a_route_beside_its_callers_is_not_announced(
     run()
 
 
+@pytest.mark.parametrize("kept_domain", ["shop.test", "*.shop.test"])
+def test_dropped_domain_that_no_service_takes_is_not_announced(kept_domain):
+    @simulated
+    async def run(shop):
+        kept = f"{kept_domain}:80"
+        await shop.deploy(app(web=SITE | {"x-shoal-domain": [kept, "old.test:80"]}))
+        web = SITE | {"image": "web:2", "x-shoal-domain": kept}
+        api = SITE | {"x-shoal-domain": "shop.test/api:80", "environment": {"RPC": "web:9090"}}
+        assert await planned(shop, app(web=web, api=api)) == []
+
+    run()
+
+
 @simulated
 async def test_service_that_gives_up_its_domain_for_an_internal_network_is_announced(shop):
     def behind_proxy(*networks):
