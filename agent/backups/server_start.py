@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
+from typing import NamedTuple
 
 from agent.backups.served_directories import served_directories
 from agent.engine.container import Container
@@ -13,13 +14,20 @@ from shoal.common.linux.process_files import STATE, stat_fields
 from shoal.model.errors import Conflict, NotFound
 
 _POLL_SECONDS = 0.25
-_IDLE_POLLS = 20
-_FURTHER_IDLE_POLLS = 40
-_MOST_POLLS = 240
-"""For a script that waits without a pause."""
-_MOST_POLLS_FOR_UNKNOWN_SERVER = 2400
-"""Ten minutes, since nothing else waits for that server. A busy program may never listen."""
 _UNEXPLAINED_SECONDS = 10
+
+
+class _Patience(NamedTuple):
+    """How many polls a wait lasts: with every process idle, and in all."""
+
+    idle_polls: int
+    most_polls: int
+
+
+_FOR_DATABASE = _Patience(idle_polls=60, most_polls=480)
+"""The total is for a script that waits without a pause."""
+_FOR_UNKNOWN_SERVER = _Patience(idle_polls=20, most_polls=2400)
+"""Ten minutes, since nothing else waits for that server. A busy program may never listen."""
 
 
 class Delay(str):
@@ -35,11 +43,7 @@ async def starts_server(
 
     `on_delay` is called once, after some seconds of waiting.
     """
-    if await _reaches(engine, container, served_directories):
-        return True
-    if container.state.running:
-        await on_delay()
-    return await _reaches(engine, container, served_directories, _FURTHER_IDLE_POLLS)
+    return await _reaches(engine, container, served_directories, _FOR_DATABASE, on_delay)
 
 
 async def wait_for_unknown_server(
@@ -54,38 +58,38 @@ async def wait_for_unknown_server(
     def is_listening(pids: Sequence[int]) -> bool:
         return bool(pids and open_ports(pids[0]))
 
-    async def explain() -> None:
-        await asyncio.sleep(_UNEXPLAINED_SECONDS)
-        await on_delay()
-
-    async with alongside(explain()):
-        await _reaches(
-            engine, container, is_listening, most_polls=_MOST_POLLS_FOR_UNKNOWN_SERVER
-        )
+    await _reaches(engine, container, is_listening, _FOR_UNKNOWN_SERVER, on_delay)
 
 
 async def _reaches(
     engine: Engine,
     container: Container,
     condition: Callable[[Sequence[int]], object],
-    idle_polls: int = _IDLE_POLLS,
-    most_polls: int = _MOST_POLLS,
+    patience: _Patience,
+    on_delay: Callable[[], Awaitable[None]],
 ) -> bool:
     """Wait until the container's processes meet a blocking condition.
 
     Time in which a process computes or uses the disk is not waiting, so a slow host gets the
     same answer.
     """
-    for _ in range(most_polls):
-        if not container.state.running or not idle_polls:
-            break
-        with suppress(Conflict, NotFound):  # it has just exited
-            pids = await engine.runtime.pids(container.id)
-            if await asyncio.to_thread(condition, pids):
-                return True
-            if not await asyncio.to_thread(_is_any_busy, pids):
-                idle_polls -= 1
-        await asyncio.sleep(_POLL_SECONDS)
+
+    async def explain() -> None:
+        await asyncio.sleep(_UNEXPLAINED_SECONDS)
+        await on_delay()
+
+    idle_polls = patience.idle_polls
+    async with alongside(explain()):
+        for _ in range(patience.most_polls):
+            if not container.state.running or not idle_polls:
+                break
+            with suppress(Conflict, NotFound):  # it has just exited
+                pids = await engine.runtime.pids(container.id)
+                if await asyncio.to_thread(condition, pids):
+                    return True
+                if not await asyncio.to_thread(_is_any_busy, pids):
+                    idle_polls -= 1
+            await asyncio.sleep(_POLL_SECONDS)
     return False
 
 
