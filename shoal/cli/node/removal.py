@@ -1,7 +1,7 @@
 """`shoal node rm`: shows what would be lost, then demotes, drains and removes nodes."""
 
 import argparse
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import combinations
 from shlex import quote
@@ -34,6 +34,9 @@ _STARTING = ("assigned", "accepted", "preparing")
 _ALIVE = (*_STARTING, "ready", "starting", "running")
 _CAUTIONS = (RiskKind.MIGRATION_ENDED, RiskKind.OUTSIDE_VOLUMES)
 
+Forecasts = Mapping[str, HostForecast]
+"""By node ID."""
+
 
 def add_commands(commands: Subcommands) -> None:
     parser = add_command(commands, "rm", "drain nodes, and remove them from the cluster")
@@ -54,8 +57,9 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
     async with remaining_manager(client, nodes) as cluster:
         cluster_id = (await swarm_state(cluster)).cluster.key
-        losses = await _losses(cluster, nodes)
-        cautions = await _cautions(cluster, nodes)
+        forecasts = await drain_forecasts(cluster, nodes, searches=True)
+        losses = await _losses(cluster, nodes, forecasts)
+        cautions = _cautions(forecasts)
         if losses or has_terminal():
             await confirm_warnings([*cautions, *losses], "remove", is_confirmed=arguments.yes)
         else:  # as in a drain, these alone do not stop a script
@@ -76,28 +80,34 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+async def drain_forecasts(
+    cluster: Client, nodes: Sequence[Node], *, searches: bool = False
+) -> Forecasts:
+    """Ask what a drain of each node would do. `searches` looks for data outside volumes too."""
+    query = {"event": "drain", "search": str(int(searches))}
+    return {
+        node.id: await cluster.get(
+            shoal_routes.NODE_FORECAST.path(id=node.id), HostForecast, query=query
+        )
+        for node in nodes
+    }
+
+
+async def _losses(cluster: Client, nodes: Sequence[Node], forecasts: Forecasts) -> list[str]:
     """Return what the cluster would lose with these nodes."""
-    losses = await lost_data(cluster, nodes)
+    losses = await lost_data(cluster, nodes, forecasts)
     if topology := await mesh_topology(cluster):
         losses += lost_paths(topology.peers, {node.id for node in nodes})
     return losses
 
 
-async def _cautions(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+def _cautions(forecasts: Forecasts) -> list[str]:
     """Return the warnings about tasks that may be migrating, or have data outside volumes."""
-    forecasts = [await _forecast(cluster, node, searches=True) for node in nodes]
-    risks = (risk for forecast in forecasts for risk in forecast.risks)
+    risks = (risk for forecast in forecasts.values() for risk in forecast.risks)
     return sorted({risk.message for risk in risks if risk.kind in _CAUTIONS})
 
 
-async def _forecast(cluster: Client, node: Node, *, searches: bool = False) -> HostForecast:
-    path = shoal_routes.NODE_FORECAST.path(id=node.id)
-    query = {"event": "drain", "search": str(int(searches))}
-    return await cluster.get(path, HostForecast, query=query)
-
-
-async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+async def lost_data(cluster: Client, nodes: Sequence[Node], forecasts: Forecasts) -> list[str]:
     """Return the volumes that are on these nodes, and the services that need them."""
     path = shoal_routes.INVENTORY.path(kind="volumes")
     volumes = await cluster.get(path, Inventory, query={"all": "1"})
@@ -118,7 +128,7 @@ async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
                 f"{node.name} did not list its volumes. If it has any, the cluster loses their"
                 " data"
             )
-        forecast = await _forecast(cluster, node)
+        forecast = forecasts[node.id]
         stuck = {s.name: s for s in forecast.services if s.unplaced and node.is_ready}
         losses += (
             f"service {name}: {counted(service.unplaced, 'task')} cannot move: {service.reason}"
