@@ -40,6 +40,16 @@ class Project:
     def shoal(self, *words, **options):
         return self.run(*self._shoal, *words, **options)
 
+    def decline(self, *words):
+        """Run a command on a terminal, and answer its question with no."""
+        ours, theirs = pty.openpty()
+        try:
+            os.write(ours, b"n\n")
+            return self.shoal(*words, stdin=theirs, status=1)
+        finally:
+            os.close(ours)
+            os.close(theirs)
+
     def warnings(self):
         problems = json.loads(self.shoal("status", "notes", "--json"))["Problems"]
         return [problem for problem in problems if problem["ID"] == "outside-volumes/notes_web"]
@@ -60,13 +70,7 @@ def notes(cluster, tmp_path):
 def test_steps_of_the_warning_keep_the_database(notes):
     assert not notes.warnings()
     notes.shoal("exec", "web", "sh", "-c", f"mkdir -p /app/data; echo rows >{FILE}")
-    ours, theirs = pty.openpty()
-    try:
-        os.write(ours, b"n\n")
-        assert FILE in notes.shoal("app", "restart", stdin=theirs, status=1)
-    finally:
-        os.close(ours)
-        os.close(theirs)
+    assert FILE in notes.decline("app", "restart")
     (warning,) = notes.warnings()
     _, copy, deploy, _ = warning["Actions"]
 
@@ -82,3 +86,15 @@ def test_steps_of_the_warning_keep_the_database(notes):
     assert FILE not in notes.shoal("app", "restart")
     assert notes.shoal("exec", "web", "cat", FILE) == "rows\n"
     assert not notes.warnings()
+
+
+def test_node_is_not_drained_or_removed_without_a_question(cluster, notes):
+    notes.shoal("exec", "web", "sh", "-c", f"mkdir -p /app/data; echo rows >{FILE}")
+
+    assert FILE in notes.decline("node", "drain", "w1")
+    assert FILE in notes.decline("node", "rm", "w1")
+    assert FILE in notes.shoal("node", "drain", "--dry-run", "w1")
+    assert FILE not in notes.shoal("node", "drain", "--dry-run", "m3")
+
+    assert cluster.docker("m1", "node", "inspect", "-f{{.Spec.Availability}}", "w1") == "active"
+    assert notes.shoal("exec", "web", "cat", FILE) == "rows\n"
