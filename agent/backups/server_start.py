@@ -25,7 +25,7 @@ class _Patience(NamedTuple):
 
 
 _FOR_DATABASE = _Patience(idle_polls=60, most_polls=480)
-"""The total is for a script that waits without a pause."""
+"""15 idle seconds, or two minutes for a script that waits in a busy loop."""
 _FOR_UNKNOWN_SERVER = _Patience(idle_polls=20, most_polls=2400)
 """Ten minutes, since nothing else waits for that server. A busy program may never listen."""
 
@@ -41,7 +41,7 @@ async def starts_server(
 ) -> bool:
     """Wait until a server opens a data directory; False if the container exits or only waits.
 
-    `on_delay` is called once, after some seconds of waiting.
+    `on_delay` is called if that takes long.
     """
     return await _reaches(engine, container, served_directories, _FOR_DATABASE, on_delay)
 
@@ -52,7 +52,7 @@ async def wait_for_unknown_server(
     """Wait until a program opens a TCP port, exits, or has only waited for some seconds.
 
     Ports on loopback do not count: an image may run a server there to create its database.
-    `on_delay` is called once, after some seconds.
+    `on_delay` is called if the wait is long.
     """
 
     def is_listening(pids: Sequence[int]) -> bool:
@@ -71,7 +71,7 @@ async def _reaches(
     """Wait until the container's processes meet a blocking condition.
 
     Time in which a process computes or uses the disk is not waiting, so a slow host gets the
-    same answer.
+    same answer. `on_delay` is called at most once, after `_UNEXPLAINED_SECONDS`.
     """
 
     async def explain() -> None:

@@ -114,8 +114,9 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
             enrollment.enforce(
                 memory_warnings(recruit.name, recruit.facts, is_manager=is_manager)
             )
-        forecasts = await drain_forecasts(cluster, lost)
-        losses = await lost_data(cluster, lost, forecasts) if lost else []
+        losses = []
+        if lost:
+            losses = await lost_data(cluster, lost, await drain_forecasts(cluster, lost))
         await _confirm(enrollment, losses, is_confirmed=arguments.yes)
         await enrollment.install(new, cluster)
 

@@ -99,10 +99,10 @@ class _Additions:
     def steps(self) -> dict[str, ServiceStep]:
         change = self._change
         in_use = [s for s in change.steps.values() if self._adding and change.is_in_use(s)]
-        takers = sorted(
+        routed = sorted(
             {name for step in in_use for name in change.services_on_domains_of(step)}
         )
-        switching = list(dict.fromkeys((*(step.spec.name for step in in_use), *takers)))
+        switching = list(dict.fromkeys((*(step.spec.name for step in in_use), *routed)))
         for name in switching:  # grows during the loop, by the services that these need
             if self._steps[name].action in (Action.KEEP, Action.REMOVE):
                 continue

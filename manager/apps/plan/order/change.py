@@ -162,7 +162,7 @@ class AppChange:
         }
 
     def route_takers(self, giver: ServiceStep) -> set[str]:
-        """Return the services that get requests of a route which another one gives up."""
+        """Return the services that may get requests of a route which another one gives up."""
         given = self._present_targets(giver) - self._new_targets.get(giver.spec.name, set())
         return {
             name
@@ -172,7 +172,7 @@ class AppChange:
         }
 
     def _present_targets(self, step: ServiceStep) -> set[RouteTarget]:
-        """That includes the routes which it keeps because an earlier move has not ended."""
+        """Return a service's routes, with those that it keeps until an earlier move ends."""
         specs = possible_specs(self.view, step.before) if step.before else ()
         return {target for spec in specs for target in targets_of(routes_of(spec))}
 
