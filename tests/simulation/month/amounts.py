@@ -9,6 +9,7 @@ from manager.access import app_images
 from manager.api.engine import events
 from manager.audit import stored_log
 from manager.monitoring.alerts import records
+from manager.orchestration.job_history import records as job_history
 from manager.store.kv import Span
 from tests.faults.levels import table_of
 
@@ -20,6 +21,8 @@ _PRODUCT = ("manager.", "agent.", "shoal.")
 def lower_limits(patch):
     """Let the histories that take months to fill reach their limits in days."""
     patch.setattr(records, "KEPT_RESOLVED", 1)
+    patch.setattr(job_history, "KEPT_RUNS", 5)
+    patch.setattr(job_history, "KEPT_TROUBLES", 2)
     patch.setattr(app_images, "_REMEMBERED_ANSWERS", 2)
     patch.setattr(stored_log, "TRIM_STEP", 1)
     patch.setattr(events, "HISTORY_LENGTH", 10)
