@@ -12,8 +12,10 @@ import msgspec
 
 from manager.store.draft import Draft
 from manager.store.tables import Tables
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Create, Decision, Delete, Update
 from shoal.model.ids import ClusterID, NetworkID, NodeID, ServiceID, TaskID
+from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import (
     Cluster,
     EngineDescription,
@@ -131,7 +133,11 @@ def make_node(
             hostname=f"host-{identity}",
             platform=platform or Platform(architecture="x86_64", os="linux"),
             resources=resources or make_resources(),
-            engine=EngineDescription(engine_version="28.2.2", labels=engine_labels),
+            engine=EngineDescription(
+                engine_version="28.2.2",
+                labels=engine_labels,
+                plugins=(OWN_CAPABILITIES, OWN_RELEASE),
+            ),
         ),
         "session": NodeSession(manager=NodeID("m1"), session="s1") if connected else None,
     }

@@ -17,6 +17,7 @@ from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
+from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import (
     EngineDescription,
     NodeDescription,
@@ -83,6 +84,7 @@ class NodeDescriber:
                         *self._plugins.entries(),
                         *self._store_entries(),
                         OWN_CAPABILITIES,
+                        OWN_RELEASE,
                     ),
                 ),
             ),

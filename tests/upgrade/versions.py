@@ -33,6 +33,8 @@ FIFTH = "83a809a2f"
 """Version 0.5.0, which adds image updates with their backups, git grants and redirects."""
 SIXTH = "3897fb76e"
 """Version 0.6.0, which adds first starts, rolled-back images and marks of doubt on backups."""
+SEVENTH = "dc1f26c59"
+"""Version 0.7.0, which adds the history of jobs, and the work of interrupted backups."""
 RELEASES = {
     FIRST: "0.1.0",
     SECOND: "0.2.0",
@@ -40,6 +42,7 @@ RELEASES = {
     FOURTH: "0.4.0",
     FIFTH: "0.5.0",
     SIXTH: "0.6.0",
+    SEVENTH: "0.7.0",
 }
 """The released commits, with their versions."""
 
@@ -112,8 +115,13 @@ def sixth(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return _cached(SIXTH, tmp_path_factory)
 
 
-_OLDER = ("first", "second", "third", "fourth", "fifth")
-_FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "sixth"]
+@pytest.fixture(scope="session")
+def seventh(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(SEVENTH, tmp_path_factory)
+
+
+_OLDER = ("first", "second", "third", "fourth", "fifth", "sixth")
+_FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "seventh"]
 since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
 """Leaves 0.1 out of a test's `release`."""
 since_third = pytest.mark.parametrize("release", _FIXTURES[2:], indirect=True)
