@@ -49,7 +49,8 @@ def parse_time(text: str, now: datetime) -> datetime:
     if start > now:
         raise InvalidArgument(f"--at: {start:%Y-%m-%d %H:%M:%S %Z} is in the future")
     end = start + max(length - timedelta(microseconds=1), timedelta())
-    return min(end, now.astimezone(end.tzinfo))
+    # Times in the same zone are compared by their wall clock, which repeats an hour in autumn.
+    return end if end <= now.astimezone(UTC) else now.astimezone(end.tzinfo)
 
 
 def parse_bound(text: str, flag: str, now: datetime, date_zone: tzinfo | None = None) -> int:

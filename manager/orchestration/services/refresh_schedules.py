@@ -6,7 +6,7 @@ from itertools import islice, pairwise
 
 from manager.orchestration.services.cron_jobs import why_never_due, why_too_long
 from manager.orchestration.tasks.clock_skew import is_before_correction, is_in_future
-from manager.orchestration.tasks.cron_schedules import due_times, next_run
+from manager.orchestration.tasks.cron_schedules import next_run, wall_clock_times
 from shoal.model.apps.versions import app_of
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
@@ -27,7 +27,7 @@ def _why_unfit(schedule: str, now: datetime) -> str:
     """Return why a schedule of any length is invalid or too frequent; "" if it is valid."""
     if why := why_never_due(schedule, now):
         return why
-    for last, due in islice(pairwise(due_times(schedule, now)), _CHECKED_RUNS):
+    for last, due in islice(pairwise(wall_clock_times(schedule, now)), _CHECKED_RUNS):
         if due - last < timedelta(hours=1):
             return (
                 f"{schedule!r} is due more than once an hour, which would use up the limits of"

@@ -2,7 +2,9 @@
 
 import re
 from collections.abc import Iterator
-from datetime import datetime, tzinfo
+from datetime import UTC, datetime, timedelta, tzinfo
+from heapq import merge
+from itertools import groupby, tee
 
 from manager.orchestration.tasks.new_tasks import iteration_of
 from manager.state.serving import is_on_down_node
@@ -10,6 +12,8 @@ from manager.state.view import View
 from shoal.model.objects import Service, Task
 
 _LONGEST_ZONE = 64
+_MOST_GAPS = 50
+"""A schedule is never due if the clocks skip its times in so many years in a row."""
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
 NICKNAMES = {
     "@hourly": "0 * * * *",
@@ -23,7 +27,7 @@ NICKNAMES = {
 
 
 def next_run(schedule: str, after: datetime) -> datetime | None:
-    """Return when a schedule is due next; None if never again.
+    """Return when a schedule is due next, always later than `after`; None if never again.
 
     Accepts `0 3 * * *`, `CRON_TZ=Europe/Berlin 30 2 * * MON-FRI` and `@daily`; times are UTC
     unless the schedule names a time zone. Daylight saving changes work as in Debian's cron.
@@ -35,9 +39,26 @@ def next_run(schedule: str, after: datetime) -> datetime | None:
 
 
 def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
-    """Parse a schedule as `next_run` does, and return all times at which it is due."""
-    from cronsim import CronSim, CronSimError  # imported late: with zoneinfo it takes 300 kB
+    """Parse a schedule as `next_run` does, and return its times after `after`, in order."""
+    zone, expression = _parse(schedule)
+    after_utc = after.astimezone(UTC)  # times in the same zone are compared by their wall clock
+    # Shortly before the clocks go back, earlier wall clock times are still to come.
+    later_offset = after.astimezone(zone).replace(fold=1).utcoffset() or timedelta()
+    start = after_utc.replace(tzinfo=None) + later_offset
+    walls = _existing(_matching(expression, start), expression, zone)
+    passes = tee(walls, 1 if _is_fixed_time(expression) else 2)
+    times = merge(*(_in_utc(walls, zone, fold) for fold, walls in enumerate(passes)))
+    return (due.astimezone(after.tzinfo) for due, _ in groupby(times) if due > after_utc)
 
+
+def wall_clock_times(schedule: str, after: datetime) -> Iterator[datetime]:
+    """Return a schedule's local times, without a zone, as if the clocks never changed."""
+    zone, expression = _parse(schedule)
+    return _matching(expression, after.astimezone(zone).replace(tzinfo=None))
+
+
+def _parse(schedule: str) -> tuple[tzinfo, str]:
+    """Return a schedule's time zone and its cron expression."""
     with_zone = _ZONE.fullmatch(schedule.strip())
     zone, text = (
         (with_zone[1], with_zone[2]) if with_zone is not None else ("UTC", schedule.strip())
@@ -45,11 +66,58 @@ def due_times(schedule: str, after: datetime) -> Iterator[datetime]:
     # COMPAT(stored 0.5): Before 0.6, a schedule had no limit. Only repetition makes a stored
     # one very long.
     fields = (",".join(dict.fromkeys(field.split(","))) for field in text.split())
+    return _zone(zone), NICKNAMES.get(text) or " ".join(fields)
+
+
+def _matching(expression: str, after: datetime) -> Iterator[datetime]:
+    """Return the wall clock times that match.
+
+    cronsim gets no zone: around a change of the clocks, it returns past times and omits others.
+    """
+    from cronsim import CronSim, CronSimError  # imported late: with zoneinfo it takes 300 kB
+
     try:
-        times = CronSim(NICKNAMES.get(text) or " ".join(fields), after.astimezone(_zone(zone)))
+        return CronSim(expression, after)
     except CronSimError as error:
         raise ValueError(str(error)) from error
-    return (due.astimezone(after.tzinfo) for due in times)
+
+
+def _is_fixed_time(expression: str) -> bool:
+    """Whether a schedule runs once for a time that the clocks skip or repeat."""
+    match expression.split():
+        case [minute, hour, _, _, _]:
+            return not minute.startswith("*") and not hour.startswith("*")
+        case _:
+            return False
+
+
+def _existing(walls: Iterator[datetime], expression: str, zone: tzinfo) -> Iterator[datetime]:
+    """Leave out the times that the clocks skip. A fixed time moves to the end of the gap."""
+    gaps = 0
+    while gaps < _MOST_GAPS and (wall := next(walls, None)) is not None:
+        if not _is_skipped(wall, zone):
+            gaps = 0
+            yield wall
+            continue
+        gap_end = wall.replace(second=0)
+        while _is_skipped(gap_end, zone):
+            gap_end += timedelta(minutes=1)
+        if _is_fixed_time(expression):
+            yield gap_end
+        else:
+            gaps += 1
+        walls = _matching(expression, gap_end - timedelta(seconds=1))
+
+
+def _is_skipped(wall: datetime, zone: tzinfo) -> bool:
+    return (
+        wall.replace(tzinfo=zone).astimezone(UTC).astimezone(zone).replace(tzinfo=None) != wall
+    )
+
+
+def _in_utc(walls: Iterator[datetime], zone: tzinfo, fold: int) -> Iterator[datetime]:
+    """Convert wall clock times. `fold` is 1 for the second pass of a time that is repeated."""
+    return (wall.replace(tzinfo=zone, fold=fold).astimezone(UTC) for wall in walls)
 
 
 def _zone(name: str) -> tzinfo:

@@ -90,3 +90,9 @@ def test_bound_means_the_start_of_what_is_written(text: str, date_zone, sent: st
 def test_invalid_bound_is_refused_with_its_flag() -> None:
     with pytest.raises(InvalidArgument, match="--until: 'soon' is not a time"):
         parse_bound("soon", "--until", NOW)
+
+
+def test_time_before_clocks_went_back_is_not_moved_to_now():
+    now = datetime.fromisoformat("2027-10-31T01:10Z")  # the second 02:10 in Berlin
+    found = parse_time("02:30:00 Europe/Berlin", now)
+    assert found.isoformat(timespec="seconds") == "2027-10-31T02:30:00+02:00"
