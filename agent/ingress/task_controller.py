@@ -44,8 +44,7 @@ CPU_SHARES = 16 * 1024
 The shares are not in the spec, so that an upgrade restarts no Traefik.
 """
 _PROGRAM = "/traefik"
-# COMPAT(peer 0.1): Managers of 0.1 send no routes.
-_OLD_MANAGER = "this node's manager sends no routes: upgrade all managers"
+_NO_ROUTES = "this node's manager sends no routes: see the manager's log"
 
 
 class ProxyController:
@@ -94,7 +93,7 @@ class ProxyController:
 
     def _require_routes(self) -> None:
         if self._proxy.wanted is None:
-            reason = _OLD_MANAGER if self._proxy.abandoned else "no manager has sent routes yet"
+            reason = _NO_ROUTES if self._proxy.abandoned else "no manager has sent routes yet"
             raise RuntimeFailure(reason, retryable=True)
 
     async def _make_directory(self) -> Path:
@@ -142,7 +141,7 @@ class ProxyController:
                 proxy.watch_again()
                 raise
         if ended is None:  # failing makes the routing mesh use nodes with current routes
-            await self._fail(proxy.why_stuck or _OLD_MANAGER)
+            await self._fail(proxy.why_stuck or _NO_ROUTES)
         return bool(ended)
 
     async def shutdown(self) -> None:

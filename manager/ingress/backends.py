@@ -154,7 +154,6 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     ports = _own_ports(view, route_owner(view, service), task)
     if not (sidecars := awaited_sidecars(view, service, task)):
         return ports
-    # COMPAT(peer 0.6): An agent before 0.7 does not wait for sidecars.
     seconds = sidecar_seconds(view, service)
     return replace(ports or RoutedPorts(), sidecars=sidecars, sidecars_within=seconds)
 

@@ -5,11 +5,9 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from manager.state.capabilities import has_capability
 from manager.state.view import View, ingress_of, public_addresses_of
 from shoal.model.assignment import mesh_prefix6
-from shoal.model.capabilities import Capability
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.formats.wording import first_names
 from shoal.model.ingress.api import ProxyStatus
@@ -55,13 +53,6 @@ def _checked(view: View, flag: str, texts: tuple[str, ...]) -> tuple[str, ...]:
                 f"{flag} {text} would let visitors forge their IP address: {risk}. Give only"
                 " the addresses from which your proxies connect"
             )
-    needed = Capability.FRONT_PROXIES
-    managers = (node for node in view.nodes() if node.manager and node.description)
-    old = sorted(node.hostname for node in managers if not has_capability(view, node, needed))
-    if ranges and old:
-        raise FailedPrecondition(
-            f"{flag} needs Shoal {needed.since} on all managers: upgrade {', '.join(old)}"
-        )
     return ranges
 
 

@@ -71,7 +71,7 @@ def app_routes(view: View, app: str) -> AppRoutes | None:
     """Return an app's record, if it is of the app's newest rollout."""
     if not app or (record := view.keyed(AppRoutes, app)) is None:
         return None
-    # COMPAT(peer 0.6): A manager before 0.7 begins a rollout without writing the record.
+    # COMPAT(stored 0.6): A manager before 0.7 began a rollout without writing the record.
     rollout = view.keyed(AppRollout, app)
     return record if rollout is None or rollout.app_version == record.app_version else None
 

@@ -89,7 +89,6 @@ class ListeningPortsFinder:
         if old.node_id is not None and old.status.container is not None:
             path = LISTENING_PORTS.path(id=old.status.container.container_id)
             path += "?own=1" if network_owner(service.spec) else ""
-            # COMPAT(peer 0.6): An agent before 0.7 answers 404.
             ports = await self._queries.read_or_none(old.node_id, path, tuple[int, ...])
         known = listening_of(self._view, service.spec)
         if ports is None:

@@ -13,7 +13,6 @@ from manager.ingress.traefik_service import (
     proxy_tasks,
 )
 from manager.orchestration.tasks.global_nodes import constraints_of
-from manager.state.capabilities import has_capability
 from manager.state.serving import is_down, is_wanted_and_running
 from manager.state.view import (
     View,
@@ -22,7 +21,6 @@ from manager.state.view import (
     has_mesh,
     public_addresses_of,
 )
-from shoal.model.capabilities import Capability
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import RefusedEmail
 from shoal.model.ingress.domain_label import INGRESS_PORTS
@@ -107,9 +105,6 @@ def _state(view: View, service: Service, node: Node, tasks: Sequence[Task]) -> t
         port for port in node.taken_ports if (port.protocol, port.port) in INGRESS_PORTS
     ]:
         return "failed", "; ".join(map(str, taken))
-    # COMPAT(peer 0.1): A node of 0.1 runs no Traefik, and only forwards.
-    if not has_capability(view, node, Capability.INGRESS):
-        return "forwarding", "its version of Shoal has no ingress"
     if first_unmet(constraints_of(service.spec) or (), node) is not None:
         return "forwarding", "it does not have the label"
     if running := next(filter(is_wanted_and_running, reversed(tasks)), None):

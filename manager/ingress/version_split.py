@@ -19,14 +19,11 @@ from typing_extensions import override
 
 from manager.ingress.backends import servers_of
 from manager.ingress.middlewares_and_services import Definitions
-from manager.ingress.traefik_service import ingress_nodes
 from manager.orchestration.tasks.slots import comparable_template
-from manager.state.capabilities import has_capability
 from manager.state.serving import gets_requests, is_deployed_app
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import PREVIEW_PARAMETER, Canary, CanaryPhase
-from shoal.model.capabilities import Capability
 from shoal.model.ingress.probes import Version
 from shoal.model.ingress.routes import NO_SERVICE
 from shoal.model.ingress.traefik_options import Options
@@ -125,8 +122,8 @@ class Split(ABC):
 class UpdateSplit(Split):
     """The tasks of an update without a canary, such as a rollback. Nothing judges them.
 
-    COMPAT(peer 0.3): Its load balancers are named like a canary's, which agents since 0.3 count
-    correctly, and refill during a slow reload.
+    Its load balancers are named like a canary's, so agents count their requests, and refill
+    them during a slow reload.
     """
 
     def __init__(self, http: Definitions, backend: str, new: list[Options]) -> None:
@@ -168,13 +165,7 @@ def update_split(view: View, http: Definitions, backend: str) -> UpdateSplit | N
     updated = [task for task in tasks if running[task.spec_version] == newest]
     new, own = (servers_of(view, service, name, options, t).entries for t in (updated, tasks))
     is_mixed = 0 < len(new) < len(own) and own == http.servers(backend)
-    # COMPAT(peer 0.2): Agents before 0.3 cannot count the sides, so their ingress gets no
-    # split.
-    if is_mixed and all(
-        has_capability(view, n, Capability.CANARIES) for n in ingress_nodes(view)
-    ):
-        return UpdateSplit(http, backend, new)
-    return None
+    return UpdateSplit(http, backend, new) if is_mixed else None
 
 
 class CanarySplit(Split):

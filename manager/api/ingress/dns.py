@@ -4,7 +4,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.apps.plan.node_versions import require_new_managers
 from manager.ingress.dns.settings import parse_access
 from manager.ingress.dns.status import dns_status
 from manager.operations.ingress.dns_zones import DnsZones
@@ -12,7 +11,6 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.dns import NamesRequest, PauseRequest, RemovalRequest, ZoneRequest
 from shoal.model.api.routes import shoal_routes
-from shoal.model.capabilities import Capability
 
 
 class DnsHandlers:
@@ -37,9 +35,7 @@ class DnsHandlers:
     @handles(shoal_routes.DNS_CONNECT)
     async def connect(self, call: Call) -> web.StreamResponse:
         access = parse_access(await call.body(ZoneRequest))
-        zones = await self._zones(call)
-        await require_new_managers(self._view, self._backend.ask_agent, Capability.DNS_RECORDS)
-        await zones.connect(access)
+        await (await self._zones(call)).connect(access)
         return await self.status(call)
 
     @handles(shoal_routes.DNS_DISCONNECT)

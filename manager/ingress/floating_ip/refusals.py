@@ -4,12 +4,9 @@ from collections.abc import Mapping, Sequence
 
 from manager.ingress.floating_ip.service import keepalived_service
 from manager.ingress.floating_ip.status import reserved_part
-from manager.state.capabilities import has_capability
 from manager.state.pauses import FLOATING_IP
-from manager.state.serving import is_down
 from manager.state.view import View, public_addresses_of
 from shoal.model.backups.take_over import TAKE_OVER_COMMAND
-from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
@@ -34,13 +31,6 @@ def check_cluster(view: View, address: str) -> None:
         raise FailedPrecondition(
             "the floating IP is paused, because this cluster was created from a backup. If the"
             f" old cluster is gone, run `{TAKE_OVER_COMMAND}` first"
-        )
-    needed = Capability.FLOATING_IP
-    present = (n for n in view.nodes() if n.description and (n.manager or not is_down(n)))
-    if old := [node for node in present if not has_capability(view, node, needed)]:
-        raise FailedPrecondition(
-            f"{needed.wording} needs Shoal {needed.since} on all nodes: upgrade {_names(old)}"
-            " with `shoal cluster upgrade`"
         )
     if view.service_named(FLOATING_SERVICE) is not None and keepalived_service(view) is None:
         raise FailedPrecondition(

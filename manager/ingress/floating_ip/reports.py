@@ -6,13 +6,11 @@ from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.ingress.floating_ip.status import floating_status
-from manager.state.capabilities import has_capability
 from manager.state.serving import is_down
 from manager.state.view import View, floating_ip_of
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.api.routes.shoal_routes import FLOATING_IP_REPORT
-from shoal.model.capabilities import Capability
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import FloatingIPStatus, FloatingReport, Role
@@ -23,12 +21,7 @@ _RELEASE_SECONDS, _POLL_SECONDS = 30.0, 0.2
 
 
 def nodes_to_ask(view: View) -> list[Node]:
-    return [
-        node
-        for node in view.nodes()
-        # COMPAT(peer 0.3): Nodes before 0.4 are not asked.
-        if not is_down(node) and has_capability(view, node, Capability.FLOATING_IP)
-    ]
+    return [node for node in view.nodes() if node.description and not is_down(node)]
 
 
 async def ask_nodes(

@@ -10,11 +10,9 @@ from manager.ingress.floating_ip.service import (
     is_restored,
 )
 from manager.ingress.traefik_service import is_chosen
-from manager.state.capabilities import has_capability
 from manager.state.pauses import FLOATING_IP
 from manager.state.serving import is_down
 from manager.state.view import View, creation_order, floating_ip_of
-from shoal.model.capabilities import Capability
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import (
     INSTALL_COMMAND,
@@ -76,9 +74,6 @@ def _node(view: View, node: Node, address: str, report: FloatingReport | None) -
     name = node.name
     if is_down(node):
         return FloatingNode(name=name, role=Role.NONE, note="it is down")
-    # COMPAT(peer 0.3): A node before 0.4 has no role.
-    if not has_capability(view, node, Capability.FLOATING_IP):
-        return FloatingNode(name=name, role=Role.NONE, note="its version of Shoal is too old")
     if report is None:
         return FloatingNode(name=name, role=Role.UNKNOWN, note=_SILENT)
     if report.role == Role.NONE:

@@ -16,13 +16,6 @@ FollowTraffic = Callable[[NodeID, TrafficQuery, Callable[[NodeTraffic], None]], 
 """Passes on a node's reports until its stream ends. Raises `ClusterError` or `OSError`."""
 
 
-class NoTrafficStream(Unavailable):
-    """The agent refuses the request.
-
-    COMPAT(peer 0.2): Agents before 0.3 have no traffic stream.
-    """
-
-
 async def follow_agent(
     agents: AgentConnector,
     node: NodeID,
@@ -33,7 +26,7 @@ async def follow_agent(
     request = Request("POST", HOST_TRAFFIC.path(), [JSON_CONTENT], msgspec.json.encode(query))
     async with agent_client(agents, node).send(request) as response:
         if response.status != 200:
-            raise NoTrafficStream(f"node {node} reports no traffic: status {response.status}")
+            raise Unavailable(f"node {node} reports no traffic: status {response.status}")
         async for line in response.lines():
             try:
                 receive(msgspec.json.decode(line, type=NodeTraffic))

@@ -7,7 +7,7 @@ from contextlib import suppress
 import structlog
 
 from manager.ingress.traefik_service import proxy_tasks
-from manager.ingress.traffic.agent_stream import FollowTraffic, NoTrafficStream
+from manager.ingress.traffic.agent_stream import FollowTraffic
 from manager.ingress.traffic.node_load import RATE_SECONDS, SILENT_SECONDS, NodeLoad
 from manager.state.serving import is_down
 from manager.state.view import View
@@ -29,7 +29,6 @@ from shoal.model.traffic import (
 _log = structlog.get_logger(__name__)
 
 LEASE_SECONDS = 15.0
-_OLD_AGENT_SECONDS = 30.0
 _STALLED_SECONDS = 2 * SILENT_SECONDS
 """A stream without a report for this long is opened again, and then gets `RATE_SECONDS`."""
 
@@ -114,14 +113,12 @@ class TrafficWatch:
     async def _keep_following(self, node: NodeID, query: TrafficQuery) -> None:
         patience = _STALLED_SECONDS
         while True:
-            pause = REPORT_SECONDS
             try:
                 await self._follow_once(node, query, patience)
             except (ClusterError, OSError) as error:  # `read` names the node as silent
                 _log.debug("traffic stream ended", node=node, reason=str(error))
-                pause = _OLD_AGENT_SECONDS if isinstance(error, NoTrafficStream) else pause
                 patience = RATE_SECONDS if isinstance(error, TimeoutError) else patience
-            await asyncio.sleep(pause)
+            await asyncio.sleep(REPORT_SECONDS)
 
     async def _follow_once(self, node: NodeID, query: TrafficQuery, patience: float) -> None:
         async with asyncio.timeout(patience) as deadline:

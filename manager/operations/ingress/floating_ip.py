@@ -17,13 +17,11 @@ from manager.ingress.floating_ip.status import obstacle
 from manager.ingress.traefik_service import has_node_label, is_chosen
 from manager.operations.services import new_service
 from manager.operations.store_writer import StoreWriter
-from manager.state.capabilities import has_capability
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View, floating_ip_of
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock, monotonic
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Delete, Event, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
@@ -169,9 +167,6 @@ def _label_changes(
 def _labels(
     view: View, node: Node, address: str, report: FloatingReport | None
 ) -> Mapping[str, str]:
-    # COMPAT(peer 0.3): A node before 0.4 cannot hold the floating IP.
-    if node.description and not has_capability(view, node, Capability.FLOATING_IP):
-        return {}
     # A host without any LAN is waiting for DHCP.
     if report is not None and report.networks and obstacle(view, node, address, report):
         return {}

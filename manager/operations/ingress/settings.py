@@ -11,11 +11,9 @@ from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_service, proxy_spec
 from manager.operations.services import Services, ServiceUpdate
 from manager.operations.store_writer import StoreWriter
-from manager.state.capabilities import has_capability
 from manager.state.keyed_changes import edit, put
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.defaults import image_registry
 from shoal.model.errors import FailedPrecondition, InvalidArgument
@@ -132,11 +130,4 @@ def _check_cluster(view: View) -> None:
     if own is None and view.service_named(PROXY_SERVICE) is not None:
         raise FailedPrecondition(
             f"the ingress needs the name of service {PROXY_SERVICE}: remove it"
-        )
-    managers = (node for node in view.nodes() if node.manager and node.description)
-    if old := [
-        node.hostname for node in managers if not has_capability(view, node, Capability.INGRESS)
-    ]:
-        raise FailedPrecondition(
-            f"the ingress needs this version of Shoal on all managers: upgrade {', '.join(old)}"
         )

@@ -88,7 +88,7 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if address == "":
         await floating_ip.set_floating_ip(client, "")
     cluster = RemoteCluster(client)
-    spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
+    spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments)
     spec = msgspec.structs.replace(spec, credentials=await credentials_for_traefik(spec, say))
     hint = RUN_AGAIN if address else cluster.follower.hint
     with on_interrupt(hint), reminding("Still waiting for Traefik to start"):

@@ -9,7 +9,7 @@ from shoal.model.api.routes.shoal_routes import (
     FLOATING_IP_STATUS,
 )
 from shoal.model.backups.take_over import TAKE_OVER_COMMAND
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.ingress.floating_ip import (
     REMOVE_COMMAND,
     RESTORED,
@@ -25,11 +25,7 @@ _STEADY_SECONDS = 2.0
 
 
 async def floating_status(client: Client) -> FloatingIPStatus:
-    try:
-        return await client.get(FLOATING_IP_STATUS.path(), FloatingIPStatus)
-    except NotFound:
-        # COMPAT(peer 0.3): A manager before 0.4 lacks the route.
-        return FloatingIPStatus()
+    return await client.get(FLOATING_IP_STATUS.path(), FloatingIPStatus)
 
 
 async def address_to_set(client: Client, given: str | None, node_label: str) -> str | None:
@@ -53,14 +49,9 @@ async def _check(client: Client, address: str, node_label: str) -> None:
     """Raise if the cluster would refuse the address."""
     check_floating_address(address)
     request = FloatingIPRequest(address=address, node_label=node_label)
-    try:
-        await client.call(
-            "POST", FLOATING_IP_SET.path(), FloatingIPStatus, query={"check": "1"}, body=request
-        )
-    except NotFound as error:
-        raise FailedPrecondition(
-            "a floating IP needs Shoal 0.4 on all nodes: run `shoal cluster upgrade`"
-        ) from error
+    await client.call(
+        "POST", FLOATING_IP_SET.path(), FloatingIPStatus, query={"check": "1"}, body=request
+    )
 
 
 async def set_floating_ip(client: Client, address: str) -> None:

@@ -5,7 +5,6 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressRequest, IngressSpec, IngressStatus
 from shoal.model.ingress.delivery import HEALTH_PATH
 from shoal.model.ingress.front_proxies import PROXY_PROTOCOL, TRUSTED_PROXY
@@ -27,19 +26,12 @@ def add_proxy_arguments(parser: argparse.ArgumentParser) -> None:
         )
 
 
-def with_proxies(
-    spec: IngressSpec, arguments: argparse.Namespace, before: IngressStatus
-) -> IngressRequest:
+def with_proxies(spec: IngressSpec, arguments: argparse.Namespace) -> IngressRequest:
     """Add the given flags to the settings. Commas and white space also separate ranges."""
     lists: dict[str, Any] = {}
-    for flag, name, _ in _FLAGS:
-        if (given := getattr(arguments, name, None)) is None:
-            continue
-        if before.proxies is None:
-            raise FailedPrecondition(
-                f"{flag} needs Shoal 0.4 on all managers: run `shoal cluster upgrade` first"
-            )
-        lists[name] = tuple(" ".join(given).replace(",", " ").split())
+    for _, name, _ in _FLAGS:
+        if (given := getattr(arguments, name, None)) is not None:
+            lists[name] = tuple(" ".join(given).replace(",", " ").split())
     return IngressRequest(**asdict(spec), **lists)
 
 

@@ -22,7 +22,7 @@ async def upgrade_traefik(client: Client, _: argparse.Namespace) -> int:
     if not before.on:
         print("The ingress is off, so there is no Traefik to upgrade.")
         return 0
-    _check_upgradable(before, client.url)
+    _check_upgradable(before)
     cluster = RemoteCluster(client)
     is_outdated = before.image != before.pinned_image
     if is_outdated:
@@ -49,16 +49,12 @@ async def upgrade_traefik(client: Client, _: argparse.Namespace) -> int:
     return 0
 
 
-def _check_upgradable(status: IngressStatus, manager: str) -> None:
+def _check_upgradable(status: IngressStatus) -> None:
     if status.spec.traefik not in (AUTO, IMAGE):
         raise FailedPrecondition(
             f"the ingress runs your own Traefik (--traefik {status.spec.traefik}). Replace it"
             f" on each node and run `docker service update --force {PROXY_SERVICE}`, or switch"
             " to Shoal's with `shoal ingress on --traefik image`"
-        )
-    if not status.pinned_image:
-        raise FailedPrecondition(
-            f"{manager} runs a Shoal before 0.4: run `shoal cluster upgrade` first"
         )
 
 

@@ -1,8 +1,4 @@
-"""The autoscaling settings of a service, and the labels that store them. Pure.
-
-COMPAT(peer 0.2): The labels are under `io.shoal.`, because managers before 0.3 refuse unknown
-`shoal.` labels.
-"""
+"""The autoscaling settings of a service, and the labels that store them. Pure."""
 
 import re
 from collections.abc import Mapping

@@ -1,8 +1,4 @@
-"""The labels behind `x-shoal-release`. Pure.
-
-COMPAT(peer 0.2): They are under `io.shoal.`, because managers before 0.3 refuse new labels
-under `shoal.`.
-"""
+"""The labels behind `x-shoal-release`. Pure."""
 
 from collections.abc import Mapping
 from contextlib import suppress

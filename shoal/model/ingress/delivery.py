@@ -2,8 +2,6 @@
 
 It is sent as part of the node's secrets, which are sent incrementally and never written to
 disk. Each certificate is a separate secret, so a route change does not resend them.
-
-COMPAT(peer 0.1): Agents of 0.1 ignore these secrets.
 """
 
 import msgspec
@@ -48,6 +46,5 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
     certificates: tuple[str, ...] = ()
     default_certificate: int | None = None
     challenges: dict[str, str] = {}
-    # COMPAT(peer 0.2): Agents before 0.3 return 503.
     held: dict[str, str] = {}
     wakes: dict[str, ServiceID] = {}

@@ -15,9 +15,9 @@ OLDEST_VERSION = (3, 7)
 PROXY_SERVICE = "shoal-ingress"
 SOURCE_LABEL = "shoal.ingress.traefik"
 """Container label that marks Traefik's tasks, and says where the program comes from."""
-# COMPAT(peer 0.3): Leaders before 0.4 know no capabilities, but match this label.
+# COMPAT(stored 0.7): Traefik's stored service has a constraint on this label.
 CAPABLE_LABEL = "shoal.ingress.capable"
-"""The engine label of agents that can configure Traefik; leaders of any version match it."""
+"""An engine label that every agent reports."""
 
 
 def is_proxy(service: str, container: ContainerSpec | None) -> bool:

@@ -6,7 +6,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.ingress import forgeable_addresses
@@ -16,12 +15,9 @@ from manager.store.kv import Put
 from shoal.cli.ingress.command import add_arguments
 from shoal.cli.ingress.proxies import with_proxies
 from shoal.model.assignment import mesh_prefix6
-from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.errors import FailedPrecondition
-from shoal.model.ingress.api import IngressSpec, IngressStatus, ProxyStatus
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.front_proxies import visitor_in
-from shoal.model.ingress.traefik_source import CAPABLE_LABEL
-from shoal.model.objects import EngineDescription, NodeReport
+from shoal.model.objects import NodeReport
 from tests.unit.manager.api.manager_api import CLUSTER, manager_api
 
 PATH = "/shoal/v1/ingress"
@@ -31,10 +27,9 @@ class Ingress:
     def __init__(self, manager: Any, client: Any) -> None:
         self.manager, self.client = manager, client
 
-    async def describe_nodes(self, engine: EngineDescription) -> None:
+    async def give_nodes_addresses(self) -> None:
         for number, node in enumerate(list(self.manager.memory.nodes()), 1):
-            description = replace(node.description, engine=engine)
-            report = NodeReport(description=description, addr=f"198.51.100.{number}")
+            report = NodeReport(description=node.description, addr=f"198.51.100.{number}")
             put = Put(keys.describe_key(node.id).encode(), encode(report))
             await self.manager.kv.txn((), (put,))
 
@@ -50,7 +45,7 @@ class Ingress:
 async def ingress(tmp_path: Path) -> AsyncIterator[Ingress]:
     async with manager_api(tmp_path) as (manager, client):
         found = Ingress(manager, client)
-        await found.describe_nodes(EngineDescription(plugins=(OWN_CAPABILITIES,)))
+        await found.give_nodes_addresses()
         yield found
 
 
@@ -144,26 +139,16 @@ async def test_fix_keeps_the_safe_ranges_and_shows_no_other_value(ingress: Ingre
     )
 
 
-async def test_old_manager_prevents_adding_but_not_removing(ingress: Ingress) -> None:
-    await ingress.on(TrustedProxies=["10.0.0.5"])
-    await ingress.describe_nodes(EngineDescription(labels={CAPABLE_LABEL: "true"}))
-    assert "upgrade m1" in (await ingress.on(ProxyProtocol=["10.0.0.5"]))["message"]
-    assert (await ingress.on(TrustedProxies=[]))["On"]
-
-
-def test_command_sends_only_the_given_lists_and_never_to_an_old_manager() -> None:
+def test_command_sends_only_the_given_lists() -> None:
     add_arguments(parser := argparse.ArgumentParser())
-    new, old = IngressStatus(on=True, proxies=ProxyStatus()), IngressStatus(on=True)
     spec = IngressSpec(email="a@b.test")
     words = parser.parse_args(["on", "--trusted-proxy", "a, b\nc", "--trusted-proxy", "d"])
-    request = with_proxies(spec, words, new)
+    request = with_proxies(spec, words)
     assert (request.trusted_proxies, request.proxy_protocol) == (("a", "b", "c", "d"), None)
     assert request.spec == spec
     empty = parser.parse_args(["on", "--proxy-protocol", ""])
-    assert with_proxies(spec, empty, new).proxy_protocol == ()
-    assert with_proxies(spec, parser.parse_args(["on"]), old).spec == spec
-    with pytest.raises(FailedPrecondition, match="shoal cluster upgrade"):
-        with_proxies(spec, words, old)
+    assert with_proxies(spec, empty).proxy_protocol == ()
+    assert with_proxies(spec, parser.parse_args(["on"])).spec == spec
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,7 @@ from msgspec.structs import replace
 
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
-from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.objects import EngineDescription, Service
+from shoal.model.objects import Service
 from tests.builders import make_spec, make_task
 from tests.unit.manager.ingress.apps import Apps
 
@@ -44,8 +43,6 @@ class CanaryApps(Apps):
 
     def update(self, service: Service, address: str = NEW, image: str = "app:2") -> Service:
         """Give a service of a deployed app another image, and one task that runs it."""
-        node, engine = self.view.node("n1"), EngineDescription(plugins=(OWN_CAPABILITIES,))
-        self.view.put(replace(node, description=replace(node.description, engine=engine)))
         origin = ProjectOrigin(directory="/shop")
         self.view.put(AppOrigin(id=AppOrigin.id_for("shop"), origin=origin))
         spec = replace(service.spec, task_template=make_spec(image=image).task_template)

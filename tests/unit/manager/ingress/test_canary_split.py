@@ -11,7 +11,7 @@ from shoal.model.canary.records import CanaryMode
 from shoal.model.ingress.settings import ExposedPorts
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
-from tests.builders import make_node, make_task
+from tests.builders import make_task
 from tests.unit.manager.ingress.apps import labelled
 from tests.unit.manager.ingress.canaries import NEW, OLD, CanaryApps
 
@@ -135,10 +135,3 @@ def test_canary_on_another_domain_keeps_its_own_share() -> None:
     apps, _ = cluster(share=50)
     apps.add_canary(apps.add(labelled("shop_api", "b.test:80")), share=1)
     assert shares(apps) == {(OLD,): 50, (NEW,): 50}
-
-
-def test_update_is_not_split_while_an_ingress_node_runs_0_2() -> None:
-    apps = CanaryApps()
-    apps.update(apps.add(labelled("shop_web", "a.test:80")))
-    apps.view.put(make_node("n1"))
-    assert shares(apps) == {(OLD, NEW): 100}

@@ -35,7 +35,6 @@ from shoal.common.deploy_checks.dns_advice import dns_advice
 from shoal.common.random_values import SystemIds
 from shoal.model.access.privileges import of_service
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.ingress.api import IngressSpec
@@ -67,9 +66,7 @@ ELSEWHERE = FloatingReport(networks=("10.1.0.0/16",))
 
 def node(name: str, lan: str = "", **more: Any) -> Node:
     labels = {ADDRESS_LABEL: ADDRESS, LAN_LABEL: lan} if lan else {}
-    old = make_node(name, labels=labels, **more)
-    engine = replace(old.description.engine, plugins=(OWN_CAPABILITIES,))
-    return replace(old, description=replace(old.description, engine=engine))
+    return make_node(name, labels=labels, **more)
 
 
 A, B = node("a", "192.168.1.2"), node("b", "192.168.1.3")
@@ -86,7 +83,6 @@ def test_address_that_no_ipv4_machine_can_have_is_refused(text: str) -> None:
 @pytest.mark.parametrize(
     ("stored", "reason"),
     [
-        (make_node("old"), "upgrade host-old"),
         (node("gone", addr=ADDRESS, state=NodeState.DOWN), "address of node host-gone"),
         (PAUSED, "shoal cluster take-over"),
         (make_service("s", replace(make_spec(), name=FLOATING_SERVICE)), "needs the name"),
@@ -269,7 +265,7 @@ async def test_leader_labels_fitting_nodes_and_leaves_nothing_behind() -> None:
 
     async with running_manager() as manager:
         view, silent = manager.memory, node("silent", "192.168.1.9")
-        nodes = (node("a"), B, make_node("old"), silent)
+        nodes = (node("a"), B, silent)
         for one in nodes:
             described = encode(NodeReport(description=one.description, addr=one.addr))
             await manager.kv.txn((), (Put(describe_key(one.id).encode(), described),))

@@ -25,7 +25,7 @@ STOP_FIRST = {"update_config": {"order": "stop-first", "failure_action": "rollba
 
 
 class Backends:
-    """Every task listens on `ports`; with None, the agents are too old to tell."""
+    """Every task listens on `ports`; with None, the agents do not answer."""
 
     def __init__(self, shop: AppCluster) -> None:
         self.shop = shop
@@ -128,7 +128,9 @@ async def test_task_with_a_health_check_expects_no_port(backends: Backends) -> N
 
 
 @with_backends
-async def test_published_port_stands_in_on_an_older_node(backends: Backends) -> None:
+async def test_published_port_stands_in_if_no_agent_answers(
+    backends: Backends,
+) -> None:
     backends.ports, ports = None, [{"published": 8000, "target": 81}]
     await backends.shop.deploy(project(api={"image": "one", "ports": ports}))
     document = project(api={"image": "slow", "ports": ports})

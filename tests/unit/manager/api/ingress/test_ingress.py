@@ -31,23 +31,6 @@ async def test_enable_error_names_service_that_publishes_port_443(
         assert not (await client.get("/shoal/v1/ingress"))["Configured"]
 
 
-async def test_enable_error_asks_to_upgrade_old_managers(tmp_path: Path) -> None:
-    async with manager_api(tmp_path) as (_, client):
-        _, said = await client.ask("POST", "/shoal/v1/ingress", {})
-        assert "on all managers: upgrade " in said["message"]
-
-
-def test_node_with_old_version_gets_no_traefik() -> None:
-    view = builders.tables(
-        builders.make_node("new", engine_labels={CAPABLE_LABEL: "true"}),
-        builders.make_node("old"),
-        builders.make_service("s", proxy_spec(IngressSpec())),
-    )
-    decision = global_mode.decide(view, "s", builders.START, builders.Ids())
-    assert [task.node_id for task in builders.created(decision)] == ["new"]
-    assert [host.state for host in ingress_status(view).hosts] == ["starting", "forwarding"]
-
-
 @pytest.mark.parametrize(
     ("spec", "flag"),
     [

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 from msgspec.structs import replace
 
-from manager.ingress.traffic.agent_stream import NoTrafficStream
 from manager.ingress.traffic.watch import LEASE_SECONDS, TrafficWatch
 from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
@@ -151,15 +150,6 @@ async def test_down_node_is_not_silent(cluster: Cluster) -> None:
     cluster.reports["n3"] = refuse
     cluster.view.put(make_node("n3", state=NodeState.DOWN))
     assert (await cluster.after(3)).silent == ()
-
-
-async def test_older_agent_is_silent_and_rarely_asked(cluster: Cluster) -> None:
-    def not_found() -> NodeTraffic:
-        raise NoTrafficStream("404")
-
-    cluster.reports["n3"] = not_found
-    assert (await cluster.after(40)).silent == ("n3",)
-    assert cluster.connects["n3"] == 2
 
 
 async def test_cpu_and_connections_come_from_the_nodes_of_the_tasks(cluster: Cluster) -> None:
