@@ -5,7 +5,12 @@
 
 import asyncio
 
-from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
+from agent.cluster.network_attachment import (
+    Allocation,
+    Attachment,
+    AttachmentClient,
+    AttachRequest,
+)
 from agent.cluster.running_node import RunningNode
 from agent.cluster.tasks.image_fetching import NodeImages
 from shoal.common.pki.identity import CurrentIdentity
@@ -63,10 +68,10 @@ class CurrentNode:
         attachments = self._attachments
         if attachments is None:
             raise NotFound(f"network {wanted.network} not found")
-        task = await attachments.attach(wanted)
+        allocation = await attachments.attach(wanted)
         try:
             async with asyncio.timeout(ENDPOINT_SECONDS):
-                while (endpoint := self._endpoint(task)) is None:
+                while (endpoint := self._endpoint(allocation)) is None:
                     await self.next_assignments.wait()
         except TimeoutError as error:
             raise Unavailable(
@@ -89,11 +94,17 @@ class CurrentNode:
             if task.attached
         }
 
-    def _endpoint(self, task: TaskID) -> Attachment | None:
-        assigned = self.assignments()
+    def _endpoint(self, allocation: Allocation) -> Attachment | None:
+        """Return the allocated endpoint, once the assignments have it.
+
+        They can still have the endpoint of the container's last run, under the same task id.
+        """
+        task, assigned = allocation.task, self.assignments()
         found = assigned.tasks.get(task)
         if found is None or not found.networks:
             return None
         (own,) = found.networks
         known = assigned.networks.get(own.network_id)
-        return Attachment(task=task, network=known, endpoint=own) if known is not None else None
+        if known is None or not allocation.matches(own):
+            return None
+        return Attachment(task=task, network=known, endpoint=own)

@@ -1,8 +1,8 @@
 """Requests an endpoint on a cluster network from a manager, for a standalone container.
 
 Requests are idempotent per container and network, so retrying after a restart or a lost
-response is safe. The addresses arrive with the next assignments; `agent.cluster.node_lifecycle`
-waits for them.
+response is safe. The endpoint and its network arrive with the next assignments;
+`agent.cluster.current_node` waits for them.
 """
 
 from collections.abc import Callable, Sequence
@@ -34,6 +34,18 @@ class Attachment(Struct, frozen=True, kw_only=True):
     endpoint: TaskNetwork
 
 
+class Allocation(Struct, frozen=True, kw_only=True):
+    """The task that represents a container, and the addresses that the cluster holds for it."""
+
+    task: TaskID
+    addresses: tuple[str, ...]
+
+    def matches(self, endpoint: TaskNetwork) -> bool:
+        """Whether an assigned endpoint is this one, and not that of an earlier run."""
+        # COMPAT(peer 0.7): Its managers reply without addresses.
+        return not self.addresses or endpoint.addresses == self.addresses
+
+
 class AttachmentClient:
     """Attaches containers to cluster networks; `managers` returns addresses, best first."""
 
@@ -41,8 +53,8 @@ class AttachmentClient:
         self._current = current
         self._managers = managers
 
-    async def attach(self, wanted: AttachRequest) -> TaskID:
-        """Return the id of the task that represents the container.
+    async def attach(self, wanted: AttachRequest) -> Allocation:
+        """Have the managers allocate the container's addresses, unless it has them already.
 
         Raises:
             NotFound, PermissionDenied, FailedPrecondition, InvalidArgument: see
@@ -62,7 +74,7 @@ class AttachmentClient:
             lambda to: dispatcher_pb2_grpc.DispatcherStub(to).AttachNetwork,
             request,
         )
-        return TaskID(reply.task_id)
+        return Allocation(task=TaskID(reply.task_id), addresses=tuple(reply.addresses))
 
     async def detach(self, task: TaskID) -> None:
         """Release the endpoint. Idempotent."""

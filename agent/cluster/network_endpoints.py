@@ -7,6 +7,7 @@ background it releases endpoints whose containers no longer exist.
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -42,6 +43,9 @@ class HostNetworkEndpoints:
     def __init__(self, cluster: Cluster, until_known: Callable[[str], Awaitable[None]]) -> None:
         self._cluster = cluster
         self._until_known = until_known
+        self._unused: set[str] = set()
+        # By container. A release that overtakes a start would free the address in use.
+        self._locks = WeakValueDictionary[str, asyncio.Lock]()
 
     async def attach(
         self,
@@ -59,7 +63,9 @@ class HostNetworkEndpoints:
             aliases=tuple(aliases),
             addresses=tuple(addresses),
         )
-        found = await self._cluster.attach_network(wanted)
+        async with self._locks.setdefault(container, asyncio.Lock()):
+            found = await self._cluster.attach_network(wanted)
+            self._unused.discard(found.task)
         try:
             async with asyncio.timeout(_KNOWN_SECONDS):
                 await self._until_known(found.network.id)
@@ -87,23 +93,22 @@ class HostNetworkEndpoints:
 
     async def run(self, engine_endpoints: EngineEndpoints) -> None:
         """Periodically release endpoints without a container, until cancelled."""
-        without_container: frozenset[str] = frozenset()
         while True:
             await asyncio.sleep(_RELEASE_SECONDS)
-            without_container = await self.release_unused(engine_endpoints, without_container)
+            await self.release_unused(engine_endpoints)
 
-    async def release_unused(
-        self, engine_endpoints: EngineEndpoints, earlier: frozenset[str]
-    ) -> frozenset[str]:
-        """Release endpoints in `earlier` that are still unused; return all unused ones.
+    async def release_unused(self, engine_endpoints: EngineEndpoints) -> None:
+        """Release the endpoints that were unused at the last call too, and not requested since.
 
-        An endpoint must be unused twice in a row: a new container gets its endpoint before it
-        exists.
+        A container gets its endpoint before the engine records it.
         """
-        without_container = frozenset(self.held().keys() - engine_endpoints.tasks())
-        for task in sorted(without_container & earlier):
-            try:
-                await self.detach(task)
-            except ClusterError as error:
-                _log.warning("endpoint not released", task=task, reason=str(error))
-        return without_container
+        held = self.held()
+        earlier, self._unused = self._unused, held.keys() - engine_endpoints.tasks()
+        for task in sorted(self._unused & earlier):
+            async with self._locks.setdefault(held[task], asyncio.Lock()):
+                if task not in self._unused:
+                    continue
+                try:
+                    await self.detach(task)
+                except ClusterError as error:
+                    _log.warning("endpoint not released", task=task, reason=str(error))

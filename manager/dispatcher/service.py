@@ -127,8 +127,9 @@ class Dispatcher(DispatcherServicer):
             addresses=tuple(request.addresses),
         )
         task = await self._attachments.attach(_caller(context), attachment_request)
+        (endpoint,) = task.networks
         return dispatcher_pb2.AttachNetworkReply(
-            task_id=task.id, network_id=task.networks[0].network_id
+            task_id=task.id, network_id=endpoint.network_id, addresses=endpoint.addresses
         )
 
     @override

@@ -61,7 +61,7 @@ def adopt_tasks(view: View, states: States, now: datetime) -> Iterator[Change]:
             task = _task_of(view, node, found, status)
             if (known := view.task(found.id)) is not None:
                 if known.node_id == node.id:
-                    yield _caught_up(known, found, status)
+                    yield _caught_up(_with_current_endpoint(known, task), found, status)
             elif task is None or task.ended:
                 continue
             elif found.attached or _is_current(view, node, task, found):
@@ -76,6 +76,13 @@ def adopt_tasks(view: View, states: States, now: datetime) -> Iterator[Change]:
 def _first_status(found: AssignedTask, now: datetime) -> TaskStatus:
     state = TaskState.RUNNING if found.attached else TaskState.ASSIGNED
     return TaskStatus(state=state, timestamp=now)
+
+
+def _with_current_endpoint(known: Task, on_node: Task | None) -> Task:
+    """A standalone container keeps its task id when it restarts, but not its addresses."""
+    if on_node is None or on_node.attached is None:
+        return known
+    return replace(known, networks=on_node.networks, attached=on_node.attached)
 
 
 def _caught_up(known: Task, found: AssignedTask, status: TaskStatus) -> Change:

@@ -23,7 +23,9 @@ def free_slots_and_addresses(
     """Drop tasks and virtual IPs whose slot or IP address an adopted task now uses."""
     adopted = [task for task in view.tasks() if task.id not in known]
     slots = {(task.service_id, slot_key_of(task)) for task in adopted if task.wanted}
-    addresses = {address for task in adopted for address in _addresses(task)}
+    # A standalone container that the backup knows can have new addresses too.
+    containers = [task for task in view.tasks() if task.attached and task.node_id in states]
+    addresses = {address for task in (*adopted, *containers) for address in _addresses(task)}
     for task in view.tasks():
         has_successor = (task.service_id, slot_key_of(task)) in slots
         if task.ended:

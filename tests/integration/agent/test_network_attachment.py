@@ -129,6 +129,36 @@ async def test_restarted_agent_restores_its_attachments(lab: Lab, tmp_path: Path
             group.stop()
 
 
+async def test_new_address_is_awaited_while_the_journal_has_the_old_one(
+    lab: Lab, tmp_path: Path
+) -> None:
+    """After a power cut, a container is detached and attached before the session begins."""
+    host = Host(lab, tmp_path)
+    await lab.add_node(host.node)
+    async with lab.manager() as (manager, _):
+        host.known = (manager,)
+        first = host.cluster()
+        await first.restore()
+        async with stoppable_group() as group:
+            group.start(first.agent.run(), name="agent")
+            old = await first.node.attach_network(WISH)
+            group.stop()
+        second = host.cluster()
+        await second.restore()
+        await second.node.detach_network(old.task)
+        async with asyncio.TaskGroup() as calls, stoppable_group() as group:
+            attaching = calls.create_task(second.node.attach_network(WISH))
+            stored = await until(
+                lambda: lab.memory.task(old.task), lambda task: task and task.networks
+            )
+            await asyncio.wait([attaching], timeout=0.5)
+            group.start(second.agent.run(), name="agent")
+            new = await attaching
+            group.stop()
+        assert stored.networks[0].addresses != old.endpoint.addresses
+        assert new.endpoint.addresses == stored.networks[0].addresses
+
+
 async def test_attach_and_detach_are_unavailable_without_a_manager(lab: Lab) -> None:
     current = CurrentIdentity(lab.identity(NodeID("n"), Role.WORKER))
     client = AttachmentClient(current, lambda: ("127.0.0.1:1",))

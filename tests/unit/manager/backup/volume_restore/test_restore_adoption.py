@@ -35,6 +35,7 @@ from shoal.model.objects import (
     NodeReport,
     StoredObject,
     Task,
+    UserContainer,
     VirtualIP,
 )
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
@@ -92,6 +93,22 @@ def restored(*backup: StoredObject, **hosts: HostState) -> Tables:
 
 def wanted(view: Tables) -> list[str]:
     return [task.id for task in view.tasks() if task.wanted]
+
+
+def test_container_that_restarted_since_the_backup_keeps_its_new_address() -> None:
+    network, service = make_network(), make_service()
+
+    def on(address: str) -> tuple[NetworkAttachment, ...]:
+        return (NetworkAttachment(network_id=network.id, addresses=(address,)),)
+
+    container = UserContainer(network_id=network.id, container_id="c", container_name="client")
+    before = make_task("client", attached=container, networks=on("10.0.0.2/24"))
+    before = replace(before, service_id="")
+    former_holder = make_task("lost", service, node="m3", networks=on("10.0.0.3/24"))
+    now = replace(before, networks=on("10.0.0.3/24"))
+    view = restored(network, service, before, former_holder, n1=running(now))
+    assert view.task(before.id).networks == now.networks
+    assert view.task(former_holder.id) is None
 
 
 def test_replacement_tasks_are_adopted_without_restart() -> None:
