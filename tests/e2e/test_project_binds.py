@@ -242,7 +242,7 @@ def test_data_of_a_stopped_container_is_copied_into_the_app(
 def test_host_alias_of_domain_survives_a_failed_first_deploy(folder: Folder) -> None:
     waiting = service(depends_on={"job": {"condition": "service_completed_successfully"}})
     folder.write(job=service(command=["false"]), web=waiting)
-    folder.shoal("deploy", "--host", "lost.test:80", status=1)
+    folder.shoal("deploy", "--domain", "lost.test:80", status=1)
     assert "web keeps --domain lost.test:80" in folder.shoal("deploy", "--dry-run")
 
 

@@ -68,10 +68,8 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
 def _staying(drained: Simulation, node: Node) -> tuple[str, ...]:
     """Return the waiting services that would start if written anonymous volumes did not pin.
 
-    This continues the simulation.
+    `shoal node drain --wait` does not fail for them. This continues the simulation.
     """
-    # COMPAT(input 0.4): Such services moved before 0.5, so `shoal node drain --wait` does not
-    # fail for them.
     view = drained.view
     pinning = {name for s in view.services() for name in pinning_paths(view, s).values()}
     claims = [

@@ -23,6 +23,7 @@ from manager.apps.networks.completion import with_networking
 from manager.apps.plan.preview import difference, text_difference
 from manager.apps.services.service_specs import named
 from manager.state.view import View
+from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.without_folder import spelled_out_secrets
 from shoal.common.engine_http.response_masking import MASKED
 from shoal.common.masked_text import masking_errors
@@ -84,7 +85,7 @@ class EditorSettings(msgspec.Struct, frozen=True, kw_only=True):
 class _Reading(msgspec.Struct, frozen=True):
     project: WrittenProject
     files: Converted
-    unset: set[str]
+    reader: FileReader
 
 
 def base_of(services: Iterable[Service], kept: WrittenProject | None) -> str:
@@ -150,7 +151,8 @@ class Editor:
             raise Conflict("another user has changed this since you opened it; reload it")
         before = self._written or self._read(self._shown)
         after = self._read(replace(self._shown, texts=self._texts(source)))
-        if unset := after.unset - before.unset:
+        after.reader.refuse_removed_keys(stored=before.reader.removed_keys())
+        if unset := after.reader.interpolator.unset - before.reader.interpolator.unset:
             raise InvalidArgument(
                 f"the variable {min(unset)} has no value here: store it for the app first, or"
                 " write the value itself, or $$ for a dollar sign"
@@ -196,7 +198,7 @@ class Editor:
         with masking_errors(variables.stored, applied.values):
             files, reader = read_project(project, variables, applied, self._stored)
         files = replace(files, app=with_networking(self._view, files.app))
-        return _Reading(project, files, reader.interpolator.unset)
+        return _Reading(project, files, reader)
 
     def _sources(self, edited: _Reading) -> dict[str, ServiceSource]:
         """Return the sources of the files' services; pending values stay pending."""

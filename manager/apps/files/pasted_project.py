@@ -78,6 +78,7 @@ def read_pasted(
         if missing := {*reader.interpolator.unset, *_required_variables(reader, values)}:
             return PastedProject(written=written, missing_variables=tuple(sorted(missing)))
         raise
+    reader.refuse_removed_keys()
     services = {name: _with_networks(service) for name, service in loaded["services"].items()}
     document = loaded | {"name": app, "services": services}
     document |= {kind: used_resources(document, kind) for kind in RESOURCE_KINDS}

@@ -2,7 +2,6 @@
 
 import argparse
 import sys
-from datetime import UTC
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -46,9 +45,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _bound(text: str | None, flag: str) -> str | None:
     if text is None or text in ("", "0"):
         return None
-    # COMPAT(input 0.6): A date without dashes, such as 20260301T1200, is in UTC.
-    date_zone = None if "-" in text else UTC
-    return bound_for_query(text, parse_bound(text, flag, SystemClock().now(), date_zone))
+    return bound_for_query(text, parse_bound(text, flag, SystemClock().now()))
 
 
 async def _audit(client: Client, arguments: argparse.Namespace) -> int:

@@ -43,6 +43,7 @@ def load_project(options: ProjectOptions, files: Files | None = None) -> Project
                 options.untrusted, options.stored, found.templates, reader.interpolator
             )
         merged = Assembler(reader, found.directory, found.variables).assemble(found.files)
+        reader.refuse_removed_keys()
         with reader.with_positions():
             project = _resolve(merged, found, options, reader)
         return _with_written(project, found, options, reader)

@@ -15,39 +15,7 @@ from shoal.cli.help.synonyms import COMPOSE_FLAGS, SYNONYMS
 from shoal.cli.help.topics import topic_named
 from shoal.common.error_text import printable_lines
 from shoal.model.formats.wording import did_you_mean
-
-# COMPAT(input 0.5): Abbreviations that a release accepted keep their meaning.
-_RELEASED_FIRST = {
-    "shoal access add": {"--address"},
-    "shoal access update": {"--address"},
-    "shoal app restore": {"--dry-run", "--from", "--skip-volume"},
-    "shoal backup schedule": {"--volumes"},
-    "shoal backup verify": {"--context"},
-    "shoal cluster create": {"--help", "--skip-check"},
-    "shoal cp": {"--app"},
-    "shoal deploy": {"--context", "--dry-run", "--no-cache", "--remove-orphans", "--watch"},
-    "shoal env ls": {"--reveal"},
-    "shoal exec": {"--interactive"},
-    "shoal host": {
-        "--config",
-        "--data-path-address",
-        "--hostname",
-        "--instance",
-        "--labels",
-        "--metrics-address",
-        "--no-tlsverify",
-        "--reclaim-images-at",
-        "--state",
-    },
-    "shoal logs": {"--all", "--tail"},
-    "shoal ps": {"--all"},
-    "shoal restore": {"--advertise-addr", "--context"},
-    "shoal sandbox up": {"--bare", "--managers"},
-    "shoal token create": {"--role"},
-}
-"""Released options that keep an abbreviation, such as `--d`, which a newer one also matches."""
-_ADDED_LAST = {"--cluster", "--delete-first"}
-"""Their commands got these after the other options, so they take over no abbreviation."""
+from shoal.model.removed_names import removal_advice
 
 _MOST_POINTERS = 3
 
@@ -66,7 +34,7 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
         # Python 3.14 would color the man page and the reference too. 3.14.0 even colors `prog`,
-        # by which examples, hidden names and abbreviations are found.
+        # by which examples, hidden names and removed flags are found.
         self.color = False
 
     @property
@@ -175,13 +143,6 @@ class Parser(argparse.ArgumentParser):
             values[0] = self._by_any_name[values[0]].prog.rpartition(" ")[2]
         return values
 
-    @override
-    def _get_option_tuples(self, option_string: str) -> list[Any]:
-        matches = super()._get_option_tuples(option_string)
-        matches = [match for match in matches if match[1] not in _ADDED_LAST] or matches
-        released = _RELEASED_FIRST.get(self.prog, set())
-        return [match for match in matches if match[1] in released] or matches
-
     def _reject(self, unknown: Sequence[str]) -> NoReturn:
         word = unknown[0].partition("=")[0]
         if word.startswith("-"):
@@ -195,7 +156,8 @@ class Parser(argparse.ArgumentParser):
         self.error("; ".join(filter(None, (message, hint))))
 
     def _instead_of(self, flag: str) -> str:
-        return COMPOSE_FLAGS.get(f"{self.prog} {flag}".removeprefix("shoal "), "")
+        line = f"{self.prog} {flag}".removeprefix("shoal ")
+        return removal_advice(self.prog, flag) or COMPOSE_FLAGS.get(line, "")
 
     def _synonym(self, word: str) -> str:
         command = SYNONYMS.get(f"{self.prog} {word}".removeprefix("shoal ").lower())

@@ -93,9 +93,6 @@ async def stop_seconds(cluster: Client, nodes: Collection[str]) -> float:
 class DrainWait:
     """Follows one node's slots. Call `note_tasks` before the drain, and `wait` after it.
 
-    COMPAT(input 0.4): Services that wait only for anonymous volumes moved before 0.5, so they
-    do not fail a drain.
-
     Args:
         unplaced: the services for which the forecast has found no other node.
         staying: the services that need only stop: members that their clusters can spare, and

@@ -1,6 +1,6 @@
 """Reads a project's files and keeps them, so that errors can name file and line."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
@@ -9,9 +9,10 @@ from shoal.common.compose.dotenv import parse_dotenv, parse_raw
 from shoal.common.compose.source_lines import SourceLines
 from shoal.model.apps.warnings import Notice
 from shoal.model.compose.interpolation import Interpolator
-from shoal.model.compose.key_paths import WrongValue
+from shoal.model.compose.key_paths import KeyPath, WrongValue, format_path
 from shoal.model.compose.yaml_documents import YamlDocument, parse_documents
 from shoal.model.errors import InvalidArgument
+from shoal.model.removed_names import removal_advice
 
 STDIN = "-"
 
@@ -49,6 +50,22 @@ class FileReader:
         if path not in self._documents:
             self._documents[path] = parse_documents(self.text(path), self.name(path))
         return self._documents[path]
+
+    def removed_keys(self) -> dict[tuple[str, KeyPath], str]:
+        """Return a refusal for each removed key in the files read so far, by file and path."""
+        return {
+            (document.file, path): f"{document.position(path)}: {format_path(path)}: {advice}"
+            for documents in self._documents.values()
+            for document in documents
+            for path in document.lines  # which also has the keys with `!reset`
+            if len(path) == 3 and (advice := removal_advice(str(path[0]), str(path[2])))
+        }
+
+    def refuse_removed_keys(self, stored: Container[tuple[str, KeyPath]] = ()) -> None:
+        """Raise for the removed keys in the files, except for those that are `stored`."""
+        found = self.removed_keys()
+        if refusals := [refusal for place, refusal in found.items() if place not in stored]:
+            raise InvalidArgument.listing(refusals)
 
     def dotenv(
         self, path: Path, variables: Mapping[str, str], earlier: Mapping[str, str]

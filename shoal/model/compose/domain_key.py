@@ -1,10 +1,10 @@
-"""The Compose key `x-shoal-domain` and its older spelling. Pure.
+"""The Compose key `x-shoal-domain`, which a loaded document has as `x-shoal-host`. Pure.
 
-Each file is converted before files are merged, so either spelling overrides the other.
-
-COMPAT(input 0.2): `x-shoal-host` was the only spelling in 0.2.
-COMPAT(peer 0.2): A loaded document always uses the older spelling, because 0.2 managers accept
-no other.
+COMPAT(peer 0.7): Clients of 0.7 send `x-shoal-host`, and its managers look for that key in the
+documents that they get.
+COMPAT(stored 0.7): Stored files may have `x-shoal-host`. Each file is converted before files
+are merged, so either spelling overrides the other. A user's files must not have it:
+`shoal.model.removed_names`.
 """
 
 from collections.abc import Mapping

@@ -52,12 +52,6 @@ def test_every_command_that_takes_a_host_takes_a_cluster():
         assert ("--context" in flags) == ("--cluster" in flags), parser.prog
 
 
-def test_abbreviations_keep_their_meaning():
-    assert parsed("ps --c x").docker_context == "x"
-    assert parsed("node --c x ls").docker_context == "x"
-    assert parsed("ps --cl x").cluster_flag == "x"
-
-
 @pytest.mark.parametrize(
     "line",
     [

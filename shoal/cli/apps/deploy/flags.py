@@ -47,8 +47,6 @@ def add_deploy_flags(parser: argparse.ArgumentParser) -> None:
         metavar="[SERVICE=]DOMAIN",
         help="serve the app at https://DOMAIN; later deploys keep it until --domain none",
     )
-    # COMPAT(input 0.2): The spelling of 0.2.
-    add_list("--host", dest="domain", help=argparse.SUPPRESS)
     add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
     add("--review", metavar="NAME", help="deploy a separate copy, with its own URL and data")
     add(

@@ -48,11 +48,8 @@ class _JsonLine(FullJSON, frozen=True, kw_only=True):
 
 
 class _TaskName(NamedTuple):
-    """`printed` is the name in a line's prefix, if it is not `replica`."""
-
     app: str
     replica: str
-    printed: str = ""
 
 
 def _key_in_app(app: str, service: str) -> str:
@@ -193,11 +190,9 @@ class LogPrinter:
             service, (app, _CANARY_ID.sub("", _key_in_app(app, service)))
         )
         place = place_of(line)
-        name = _TaskName(app, f"{key}.{place}")
         if service in self._jobs and place.isdigit():
-            # COMPAT(input 0.6): Arguments and JSON name an unlisted task by its stored slot.
-            return name._replace(printed=f"{key}.{place_in_job(int(place), line.host)}")
-        return name
+            place = place_in_job(int(place), line.host)
+        return _TaskName(app, f"{key}.{place}")
 
     def _joined(self, lines: Iterable[LogEntry], *, is_last: bool) -> Iterator[LogEntry]:
         """Put the parts of very long lines together."""
@@ -225,7 +220,7 @@ class LogPrinter:
 
     def _is_wanted(self, task_id: str) -> bool:
         """The search has all tasks of a service of which only some replicas were named."""
-        app, replica, _ = self._names[task_id]
+        app, replica = self._names[task_id]
         sources = [source for source in self._sources if source.app == app]
         if task_id in self._hidden:
             return False
@@ -258,7 +253,7 @@ class LogPrinter:
         if not self._arguments.json:
             time = f"{line.time} ".encode() if self._arguments.timestamps else b""
             return self._prefix(name) + time + text
-        app, replica, _ = name
+        app, replica = name
         shown = _JsonLine(
             time=line.time,
             app=app,
@@ -276,8 +271,7 @@ class LogPrinter:
         return msgspec.json.encode(shown)
 
     def _label(self, name: _TaskName) -> str:
-        replica = name.printed or name.replica
-        return f"{name.app}/{replica}" if self._has_several_apps else replica
+        return f"{name.app}/{name.replica}" if self._has_several_apps else name.replica
 
     def _prefix(self, name: _TaskName) -> bytes:
         if self._arguments.no_log_prefix:

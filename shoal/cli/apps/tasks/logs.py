@@ -119,7 +119,7 @@ def _read_times(arguments: argparse.Namespace) -> None:
 
 def _read_time(text: str, flag: str, now: datetime) -> int:
     """Say so if a date does not mean local time, as `14:30` and `yesterday` do."""
-    # COMPAT(input 0.6): Here a date without a zone is in UTC, as the timestamps of lines are.
+    # Here a date without a zone is in UTC, as the timestamps of lines are.
     bound = parse_bound(text, flag, now, UTC)
     with suppress(InvalidArgument, ValueError, OverflowError):  # outside of the calendar
         if bound != parse_bound(text, flag, now):

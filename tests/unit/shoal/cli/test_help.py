@@ -135,26 +135,22 @@ def test_wrong_command_line_gets_a_short_suggestion(shoal, line, expected):
 
 
 @pytest.mark.parametrize(
-    ("short", "full"),
+    ("line", "successor"),
     [
-        ("access add bob --a m1", "access add bob --address m1"),
-        ("access update bob --a=m1", "access update bob --address m1"),
-        ("app restore shop --skip data", "app restore shop --skip-volume data"),
-        ("deploy --d", "deploy --dry-run"),
-        ("deploy --c prod --no-ca", "deploy --context prod --no-cache"),
-        ("app restore shop --d", "app restore shop --dry-run"),
-        ("app restore shop --de", "app restore shop --deploy"),
-        ("deploy --w", "deploy --watch"),
-        ("exec --i web", "exec --interactive web"),
-        ("host --l a=b --no", "host --labels a=b --no-tlsverify"),
-        ("logs shop --a", "logs shop --all"),
-        ("ps --a", "ps --all"),
-        ("ps --ap shop", "ps --app shop"),
-        ("sandbox up --m 1 --b", "sandbox up --managers 1 --bare"),
+        ("deploy --host a.test", "--domain"),
+        ("deploy web --host=a.test", "--domain"),
+        ("deploy --host a.test --dry-run web", "--domain"),
+        ("deploy --d", "--dry-run"),
+        ("ps --c prod", "--context"),
+        ("app restore shop --skip data", "--skip-volume"),
     ],
 )
-def test_abbreviation_of_a_released_option_keeps_its_meaning(parser, short, full):
-    assert parser.parse(short.split()) == parser.parse(full.split())
+def test_removed_or_ambiguous_flag_is_refused_with_the_flag_to_use(
+    parser, capsys, line, successor
+):
+    with pytest.raises(SystemExit, match="2"):
+        parser.parse(line.split())
+    assert successor in capsys.readouterr().err
 
 
 def command_paths(parser, path=()):

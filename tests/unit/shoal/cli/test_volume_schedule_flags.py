@@ -36,9 +36,7 @@ def select(manager: Manager, *words: str) -> VolumeSelection | None:
     return asyncio.run(volume_schedule.selection(manager, arguments))
 
 
-def test_abbreviations_and_required_arguments_stay(capsys: pytest.CaptureFixture[str]) -> None:
-    arguments = parse("@daily", "--t", "/b", "--k", "3")
-    assert (arguments.to, arguments.keep) == ("/b", 3)
+def test_time_and_destination_are_required(capsys: pytest.CaptureFixture[str]) -> None:
     for words in ((), ("@daily", "--s3-region=eu")):
         arguments = parse(*words)
         with pytest.raises(SystemExit, match="2"):

@@ -1,11 +1,9 @@
 """How `--domain` is parsed, and which service it applies to."""
 
-import argparse
 from pathlib import Path
 
 import pytest
 
-from shoal.cli.apps.deploy import command as deploy
 from shoal.cli.apps.deploy.domain_flag import parse_domain_flags
 from shoal.cli.compose.project import Project
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
@@ -38,14 +36,6 @@ def test_service_on_port_80_is_chosen_before_web() -> None:
     services = {"web": {}, "nginx": {"ports": [port]}, "admin": admin}
     given = Project(name="shop", directory=Path(), document={"services": services})
     assert parse_domain_flags(given, ["a.test"], ()) == {"nginx": "a.test"}
-
-
-def test_host_is_a_hidden_alias_and_adds_to_domain() -> None:
-    parser = argparse.ArgumentParser()
-    deploy.add_arguments(parser)
-    flags = ["--host", "a.test", "--domain=b.test", "--host=c.test"]
-    assert parser.parse_args(flags).domain == ["a.test", "b.test", "c.test"]
-    assert "--host" not in parser.format_help()
 
 
 def test_explicit_service_overrides_the_guess() -> None:
