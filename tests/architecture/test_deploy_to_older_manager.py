@@ -1,4 +1,4 @@
-"""A manager of 0.2.0 or later accepts the documents that today's `shoal deploy` sends."""
+"""A manager of the last release accepts the documents that today's `shoal deploy` sends."""
 
 import json
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 from shoal.cli.apps.deploy.domain_flag import with_domains
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from tests.project_files import project_of
-from tests.upgrade.versions import Version, since_second
+from tests.upgrade.versions import Version
 
 _COMPOSE = """
     services:
@@ -15,14 +15,13 @@ _COMPOSE = """
     """
 
 
-@since_second
 def test_domain_key_and_flag_work_with_an_older_manager(
-    release: Version, tmp_path: Path
+    seventh: Version, tmp_path: Path
 ) -> None:
     project = with_domains(
         project_of(tmp_path, {"compose.yaml": _COMPOSE}), {"api": "b.test:80"}
     )
     sent = json.dumps(project.document).encode()
-    labels = json.loads(release.run("converted_labels.py", told=sent))
+    labels = json.loads(seventh.run("converted_labels.py", told=sent))
     assert labels["web"][DOMAIN_LABEL] == "a.test:80"
     assert labels["api"][DOMAIN_LABEL] == "b.test:80"

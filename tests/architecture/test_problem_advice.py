@@ -1,4 +1,4 @@
-"""Problems word their fixes in one place, and clients of all releases can read them."""
+"""Problems word their fixes in one place, and the last release's client can read them."""
 
 import ast
 import re
@@ -48,7 +48,9 @@ def test_problems_have_only_the_kinds_that_released_clients_decode() -> None:
     assert (len(ProblemKind), len(Severity)) == (32, 3)
 
 
-def test_client_of_0_6_decodes_every_kind_with_the_fields_of_today(sixth: Version) -> None:
+def test_client_of_the_last_release_decodes_every_kind_with_the_fields_of_today(
+    seventh: Version,
+) -> None:
     edit = ComposeEdit(key="image", value="web:2")
     actions = (
         Action(label="Edit", command="", note="Edit it.", edits=(edit,), role="deployer"),
@@ -65,5 +67,5 @@ def test_client_of_0_6_decodes_every_kind_with_the_fields_of_today(sixth: Versio
         for kind in ProblemKind
         for severity in Severity
     ]
-    decoded = sixth.run("decoded_problems.py", told=msgspec.json.encode(problems))
+    decoded = seventh.run("decoded_problems.py", told=msgspec.json.encode(problems))
     assert decoded.decode().split() == [problem.id for problem in problems]

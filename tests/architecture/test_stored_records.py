@@ -1,14 +1,13 @@
 """No field is lost when one Shoal version rewrites a record stored by another.
 
-During an upgrade, managers of both versions rewrite the same objects. A downgraded host reads
-the files of the newer version.
+This version opens the data of every release. During a rolling upgrade, managers of the last
+release rewrite the same objects, and a downgraded host reads the files of this version.
 """
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 
 import msgspec
-import pytest
 
 from tests.upgrade import stored
 from tests.upgrade.difference import lost
@@ -26,10 +25,6 @@ def records(lines: bytes) -> dict[str, list[object]]:
 
 def written_by(version: Version) -> bytes:
     return version.describe("stored.py", "write")
-
-
-def store_kinds(version: Version) -> set[str]:
-    return {kind for kind in records(written_by(version)) if kind.startswith(stored.STORE)}
 
 
 def rewritten(written: bytes, by: Version, *flags: str) -> Iterator[tuple[str, object, object]]:
@@ -56,10 +51,8 @@ def lost_by_release(written: bytes, release: Version) -> set[str]:
     return gone
 
 
-def test_release_preserves_records_written_by_current_version(release: Version) -> None:
-    assert lost_by_release(written_by(TODAY), release) == set(), (
-        "only a kind of record from 0.4 or later may get a new field: docs/design/versions.md"
-    )
+def test_last_release_preserves_records_written_by_current_version(seventh: Version) -> None:
+    assert lost_by_release(written_by(TODAY), seventh) == set()
 
 
 def test_current_version_preserves_records_written_by_release(release: Version) -> None:
@@ -69,17 +62,11 @@ def test_current_version_preserves_records_written_by_release(release: Version) 
     assert gone == set()
 
 
-@pytest.mark.release
-def test_new_field_is_refused_in_exactly_the_kinds_from_before_0_4(
-    release: Version, third: Version
-) -> None:
+def test_last_release_keeps_a_new_field_in_every_stored_kind(seventh: Version) -> None:
     with_new_field = b"".join(
         b"%s %s\n" % (kind.encode(), msgspec.json.encode({**record, "later": 1}))
         for kind, variants in records(written_by(TODAY)).items()
         if kind.startswith(stored.STORE)
         for record in variants
     )
-    refused = store_kinds(third) & store_kinds(release)
-    assert lost_by_release(with_new_field, release) == {
-        f"{kind}: later is gone" for kind in refused
-    }
+    assert lost_by_release(with_new_field, seventh) == set()

@@ -1,8 +1,8 @@
-"""A running supervisor of a release restarts itself once this version has replaced it."""
+"""The last release's supervisor restarts itself once this version has replaced it."""
 
 import subprocess
 
-from tests.upgrade.versions import TODAY, since_second
+from tests.upgrade.versions import TODAY
 
 _CHECK_WITH_OTHER_PYTHON = """
 import sys
@@ -13,7 +13,6 @@ print(import_error((*programs.shared, programs.agent, programs.manager)))
 """
 
 
-@since_second
-def test_supervisor_of_a_release_accepts_this_version(release, tmp_path):
-    command = [release.python, "-c", _CHECK_WITH_OTHER_PYTHON, TODAY.python]
+def test_supervisor_of_the_last_release_accepts_this_version(seventh, tmp_path):
+    command = [seventh.python, "-c", _CHECK_WITH_OTHER_PYTHON, TODAY.python]
     assert subprocess.check_output(command, cwd=tmp_path, text=True).strip() == ""

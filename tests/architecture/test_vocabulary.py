@@ -1,24 +1,47 @@
-"""Every route, flag, abbreviation, setting, label and message of a release still exists."""
+"""The routes, flags, settings, labels and messages of the last release still exist."""
 
+from collections.abc import Iterator
 from itertools import product
+from typing import Any
 
 import msgspec
-import pytest
 
-from manager.apps.plan.node_versions import NEWER_LABELS
 from shoal.model import run_options
-from shoal.model.releases import series
 from tests.upgrade.difference import lost
-from tests.upgrade.versions import TODAY, Version, since_third
+from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.vocabulary import RESERVED
+
+REMOVED_ROUTES: set[str] = set()
+"""What the last release serves only for older ones: it neither sends nor documents these."""
+
+REMOVED_WORDS = {"shoal/shoal deploy/--host"}
+"""Older spellings, and messages that the last release neither sends nor needs."""
+
+NEW_LABELS: set[str] = set()
+"""A leader of the last release rejects these in the middle of a rollout."""
 
 
-@pytest.mark.parametrize("script", ["routes.py", "vocabulary.py"])
-def test_the_interfaces_of_a_release_still_exist(release: Version, script: str) -> None:
+def removed(script: str, release: Version) -> set[str]:
     before, today = (
         msgspec.json.decode(version.describe(script)) for version in (release, TODAY)
     )
-    assert list(lost(before, today)) == [], (
-        "to keep an abbreviation, see `_RELEASED_FIRST` in shoal/cli/help/parser.py"
+    for message, number in reserved_numbers(today.get("messages", {})):
+        before["messages"].get(message, {}).pop(number, None)
+    return {sentence.partition(" is gone: ")[0] for sentence in lost(before, today)}
+
+
+def reserved_numbers(messages: dict[str, dict[str, Any]]) -> Iterator[tuple[str, str]]:
+    for message, fields in messages.items():
+        yield from ((message, number) for number in fields if fields[number] == RESERVED)
+
+
+def test_routes_of_the_last_release_still_exist(seventh: Version) -> None:
+    assert removed("routes.py", seventh) == REMOVED_ROUTES
+
+
+def test_vocabulary_of_the_last_release_still_exists(seventh: Version) -> None:
+    assert removed("vocabulary.py", seventh) == REMOVED_WORDS, (
+        "what the last release's manual shows stays, and a removed field's number is reserved"
     )
 
 
@@ -29,14 +52,10 @@ def labels(version: Version) -> set[str]:
     return {*words["labels of services"], *words["labels of secrets and configs"], *options}
 
 
-@since_third
-def test_deploys_know_each_label_that_a_leader_of_a_release_rejects(release: Version) -> None:
-    refused = {
-        label
-        for label, capability in NEWER_LABELS.items()
-        if series(capability.since) > series(release.number)
-    }
-    assert refused == labels(TODAY) - labels(release)
+def test_labels_that_the_last_release_rejects_are_known(seventh: Version) -> None:
+    assert labels(TODAY) - labels(seventh) == NEW_LABELS, (
+        "refuse a plan with a new label by `require_managers_of`, then list the label"
+    )
 
 
 NEVER_SENT = {"Failure", "_Version"}
@@ -54,9 +73,9 @@ def unreadable(sender: Version, reader: Version) -> list[str]:
     return found
 
 
-def test_a_field_that_a_release_does_not_send_has_a_default(release: Version) -> None:
-    assert unreadable(release, TODAY) == []
+def test_a_field_that_the_last_release_does_not_send_has_a_default(seventh: Version) -> None:
+    assert unreadable(seventh, TODAY) == []
 
 
-def test_the_fields_that_a_release_requires_are_still_sent(release: Version) -> None:
-    assert unreadable(TODAY, release) == []
+def test_the_fields_that_the_last_release_requires_are_still_sent(seventh: Version) -> None:
+    assert unreadable(TODAY, seventh) == []

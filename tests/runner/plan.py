@@ -128,7 +128,7 @@ _COMPATIBILITY_FILES = [
     f"architecture/test_{name}.py"
     for name in (
         *("accepted_input", "deploy_to_older_manager", "stored_records"),
-        *("upgrade_check", "upgrade_links", "version_checks", "vocabulary"),
+        *("upgrade_check", "version_checks", "vocabulary"),
     )
 ]
 _COMPATIBILITY = replace(

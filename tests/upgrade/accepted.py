@@ -5,7 +5,6 @@ version's checks. `check` reads those lines, and prints why this version refuses
 Lines of `list` are `KIND PATH SPEC`.
 """
 
-import importlib
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -13,7 +12,7 @@ from typing import Any
 import msgspec
 from msgspec import inspect
 
-import shoal
+from agent.engine.creation import request_validation
 from agent.engine.limits import Machine
 from shoal.common.engine_http import body
 from shoal.model.container import ContainerCreate
@@ -115,19 +114,10 @@ _CONTAINER = {
     },
 }
 _NETWORK = {"Name": "net", "IPAM": {"Config": [{"Subnet": "192.0.2.0/24"}]}}
-_CONTAINER_CHECKS = {
-    (0, 6): "creation.request_validation",
-    (0, 2): "request_validation",
-    (0, 1): "checking",
-}
-"""The module of `agent.engine` that checks a container request, by its first version."""
 
 
 def _check_container(request: ContainerCreate) -> None:
-    series = tuple(map(int, shoal.__version__.split(".")[:2]))
-    name = next(name for since, name in _CONTAINER_CHECKS.items() if since <= series)
-    check = importlib.import_module(f"agent.engine.{name}").check
-    check(request, request.host_config, Machine(cpus=4), init=True)
+    request_validation.check(request, request.host_config, Machine(cpus=4), init=True)
 
 
 KINDS: Mapping[str, tuple[Any, Callable[[Any], None], Mapping[str, Any]]] = {

@@ -2,7 +2,7 @@
 
 `write` prints fully populated records of every kind, in enough variants to cover each enum
 member and value type. `rewrite` decodes such records as that version would, and prints them
-encoded again; with `--keep-unknown`, it keeps the new fields that `may_get_fields` allows.
+encoded again; with `--keep-unknown`, it keeps unknown fields as a manager does.
 Lines of both are `KIND RECORD`.
 """
 
@@ -97,6 +97,9 @@ SINCE_FIFTH = (
 SINCE_SIXTH = ("shoal.common.dns.zone_file:_Content",)
 """The same for version 0.6.0. The users of a volume are a mapping, not a struct."""
 
+SINCE_SEVENTH = ("shoal.model.logs.search:TaskOwner",)
+"""The same for version 0.7.0, which seals no new kind of value."""
+
 ADDED_IN = {
     (0, 1): FILES,
     (0, 2): SINCE_SECOND,
@@ -104,6 +107,7 @@ ADDED_IN = {
     (0, 4): SINCE_FOURTH,
     (0, 5): SINCE_FIFTH,
     (0, 6): SINCE_SIXTH,
+    (0, 7): SINCE_SEVENTH,
 }
 
 FORMER_MODULES = {
@@ -150,22 +154,6 @@ FORMER_NAMES = {
 STORE = "shoal/"
 """The prefix of kinds in the cluster's store; the other kinds are from `FILES`."""
 
-KINDS_BEFORE_FOURTH = """
-    access acme-account address-plan alert alert-channel alert-settings alert-silence
-    anonymous-volumes app-binds app-domains app-edits app-images app-origin app-placement
-    app-restore app-settings app-user app-version app-version-note app-version-sources
-    applied backup-schedule canary certificate certificate-order certificate-renewal cluster
-    cluster-plugin compose-files config constraint-waivers dashboard-domain deployer-images
-    deployer-sidecar describe discarded-copy ended-session exposed-ports external-volumes
-    format host-mount-volume ingress ingress-ca last-backup mesh mesh-member mesh-report
-    namespace-owners network network-demand node node-addresses node-replication
-    node-volume-details node-volumes oidc oidc-email-trust one-off outdated-volume
-    private-route-names replicated-volume rollout routes scale secret service service-stop
-    session sign-in-link spec status task usage user volume-backup volume-backup-schedule
-    volume-claim volume-hold volume-request
-"""
-"""The store's kinds that 0.3.0 has. Its managers drop unknown fields when they rewrite one."""
-
 
 def kinds() -> Mapping[str, Any]:
     """Return every stored type by name."""
@@ -201,15 +189,10 @@ def rewrite(lines: Iterator[bytes], *, keeps_unknown: bool) -> Iterator[tuple[st
             rewritten = _record(msgspec.json.decode(record, type=kind))
         except msgspec.ValidationError as error:
             sys.exit(f"{name.decode()} cannot be read: {error}: {record.decode()}")
-        if keeps_unknown and may_get_fields(name.decode()):
+        if keeps_unknown and name.decode().startswith(STORE):
             unknown_fields = importlib.import_module("manager.store.unknown_fields")
             rewritten = unknown_fields.with_unknown_fields(record, rewritten, kind)
         yield name.decode(), rewritten
-
-
-def may_get_fields(name: str) -> bool:
-    """Whether all managers that know a kind of the store keep its unknown fields."""
-    return name.startswith(STORE) and name[len(STORE) :] not in KINDS_BEFORE_FOURTH.split()
 
 
 def _record(value: Any) -> bytes:

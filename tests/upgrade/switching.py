@@ -1,12 +1,16 @@
 """Changes the version of a sandbox's hosts, and reads what their daemons have logged."""
 
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import msgspec
+
+from shoal.model.nodes.release import OWN_RELEASE
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
-from tests.upgrade.versions import FIRST, FOURTH, SECOND, THIRD, Version
+from tests.upgrade.versions import FIRST, FOURTH, SECOND, THIRD, TODAY, Version
 
 _FAULTS_OF_RELEASES = {
     # a request arrives while the agent stops
@@ -22,6 +26,10 @@ def restart_with(
     """Restart a host's daemons with this version, which also runs later `shoal` commands."""
     cluster.sandbox("stop", host)
     time.sleep(pause_seconds)
+    start_with(cluster, host, version)
+
+
+def start_with(cluster: Cluster, host: str, version: Version) -> None:
     cluster.shoal = (str(version.shoal),)
     cluster.sandbox("start", host)
     running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()
@@ -31,10 +39,52 @@ def restart_with(
 def take(
     cluster: Cluster, host: str, version: Version, manager: str = "m2", pause_seconds: float = 0
 ) -> None:
-    """Restart a host's daemons with this version, and wait until its node is ready."""
+    """Do one step of a rolling upgrade or downgrade: restart a host, and wait for its node."""
     restart_with(cluster, host, version, pause_seconds)
     eventually(lambda: cluster.node_state(manager, host), lambda state: state == "Ready")
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
+
+
+def upgrade_directly(
+    cluster: Cluster, version: Version = TODAY, hosts: Sequence[str] = ()
+) -> None:
+    """Stop the daemons on all hosts while the containers run, then start this version on all.
+
+    The managers stop first and start last, so that no leader sees a node go down. `hosts`
+    leaves out those that are off, or in no cluster.
+    """
+    managers = [host for host in hosts or cluster.hosts if host.startswith("m")]
+    workers = [host for host in hosts or cluster.hosts if host not in managers]
+    for host in (*managers, *workers):
+        cluster.sandbox("stop", host)
+    with ThreadPoolExecutor() as pool:
+        for group in (workers, managers):
+            list(pool.map(lambda host: start_with(cluster, host, version), group))
+    await_upgraded(cluster, [*managers, *workers])
+
+
+def await_upgraded(cluster: Cluster, hosts: Sequence[str]) -> None:
+    """Wait until these nodes have connected with this version; the first is a manager.
+
+    The store says "ready" also before that, so only their stored descriptions show it.
+    """
+    entry = msgspec.json.encode(OWN_RELEASE).decode()
+    read = (cluster.etcd_directory(hosts[0]), "get", "--prefix", "shoal/describe/")
+    eventually(
+        lambda: cluster.etcdctl(*read).count(entry),
+        len(hosts).__eq__,
+        seconds=120,
+        ignoring=(AssertionError, FileNotFoundError),  # etcd is not serving yet
+    )
+    eventually(lambda: {cluster.node_state(hosts[0], host) for host in hosts}, {"Ready"}.__eq__)
+
+
+def await_connected(cluster: Cluster, manager: str) -> None:
+    """Wait until every node answers a manager's requests."""
+    eventually(
+        lambda: cluster.call(manager, "/shoal/v1/upgrade"),
+        lambda status: status and all(node["version"] for node in status["nodes"]),
+    )
 
 
 def logged(cluster: Cluster, text: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The apps of 0.2.0 to 0.4.0 are adopted without a restart, and then follow today's rules."""
+"""The apps of each release are adopted without a restart, and then follow today's rules."""
 
 import json
 import os
@@ -13,9 +13,9 @@ from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
+from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.user import User
-from tests.upgrade.versions import SECOND, TODAY, Version, since_second, since_third
+from tests.upgrade.versions import SECOND, Version, since_second, since_third
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
 
@@ -151,11 +151,6 @@ def await_manager(cluster: Cluster) -> None:
     eventually(lambda: cluster.node_state("m1", "m1"), lambda state: state == "Ready")
 
 
-def install(cluster: Cluster, version: Version) -> None:
-    restart_with(cluster, "m1", version)
-    await_manager(cluster)
-
-
 def make_history(shop: App, blog: App, has_settings: bool) -> None:
     """Leave `shop` partly updated, and `blog` as its file says."""
     blog.deploy("1", "1")
@@ -221,15 +216,13 @@ def check_rules(shop: App, values: str) -> None:
 
 
 @since_second
-def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
-    user, release, third, fourth
-):
+def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release, seventh):
     cluster, shop, blog = user.cluster, App(user, "shop"), App(user, "blog")
     has_settings = release.commit != SECOND
     db, level = ("two", "debug") if has_settings else ("one", "info")
     make_history(shop, blog, has_settings)
     containers = cluster.containers()
-    install(cluster, TODAY)
+    upgrade_directly(cluster)
     check_adopted(shop, blog, containers, db)
     check_rules(shop, f"{db} {level}")
 
@@ -242,14 +235,13 @@ def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
     assert (shop.history(), cluster.containers()) == (history, containers)
     check_rules(shop, f"{db} {level}")
 
-    install(cluster, fourth)
-    install(cluster, third)
+    take(cluster, "m1", seventh, manager="m1")
     shop.shoal("env", "set", "DB=three")
     shop.deploy("6", "1")
     shop.shoal("scale", "web=2")
     shop.shoal("env", "set", f"DB=too-{BAD}", status=1)
     containers = cluster.containers()
-    install(cluster, TODAY)
+    upgrade_directly(cluster)
     assert "No changes" in shop.shoal("deploy")
     assert cluster.containers() == containers
     shop.shoal("rollback")
@@ -265,7 +257,7 @@ def test_hotfixes_since_the_last_stored_version_can_be_returned_to(user):
     undone.update(f"--env-add=CODE={BAD}", state="rollback_completed")
     undone.await_releases("hotfix", "1")
     containers = user.cluster.containers()
-    install(user.cluster, TODAY)
+    upgrade_directly(user.cluster)
 
     fixed.await_states("deployed", "deployed")
     undone.await_states("deployed", "deployed", "failed")
@@ -296,7 +288,7 @@ def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
         with app.client("deploy", "--timeout=900"):
             app.await_releases("1", GATED, "1")
     containers = cluster.containers()
-    install(cluster, TODAY)
+    upgrade_directly(cluster)
     assert [app.states() for app in apps] == [["deployed", "unfinished"]] * 3
     assert cluster.containers() == containers
 
@@ -335,7 +327,7 @@ def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
         app.await_releases("2", "3", "2")
     promoted, aborted = apps
     containers = cluster.containers()
-    install(cluster, TODAY)
+    upgrade_directly(cluster)
     for app in apps:
         assert app.states() == ["deployed", "deployed", "held"]
         assert "shoal promote" in app.shoal("deploy", "--canary=10")
@@ -372,7 +364,7 @@ def test_automatic_canary_and_promotion_go_on_after_an_upgrade(user):
         promoted.await_releases("1", GATED, GATED, "1")
         judged.await_releases("1", GATED, "1")
     containers = user.cluster.containers()
-    install(user.cluster, TODAY)
+    upgrade_directly(user.cluster)
     assert user.cluster.containers() == containers
 
     promoted.open_gates(1)

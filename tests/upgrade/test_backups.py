@@ -11,24 +11,37 @@ from shoal.model.releases import series
 from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
+from tests.upgrade.difference import lost
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
+from tests.upgrade.switching import restart_with, start_with
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version, since_second
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
+COMPOSE = """
+services:
+  web:
+    image: demo/web:1
+    environment: [RELEASE=%s]
+    stop_signal: KILL
+    deploy: {update_config: {monitor: 1ms}}
+"""
+
 
 @pytest.fixture
 def user(release: Version, tmp_path: Path) -> Iterator[User]:
-    """A release's manager `m1`, with a service, a secret and a volume, and a spare host."""
+    """A release's manager `m1`, with objects of each Swarm kind and a volume, and a spare host."""
     with release_sandbox(release, 1, 1, "--bare") as cluster:
         cluster.load("demo-web-1")
         cluster.docker(
             "m1", "swarm", "init", "--advertise-addr", cluster.hosts["m1"]["address"]
         )
         cluster.docker("m1", "secret", "create", "key", "-", stdin="sealed")
+        cluster.docker("m1", "config", "create", "settings", "-", stdin="plain")
+        cluster.docker("m1", "network", "create", "-d", "overlay", "--label=a=b", "inner")
         cluster.docker("m1", "service", "create", "-d", "--name=web", "--secret=key",
+                       "--config=settings", "--network=inner", "--publish=8095:80",
                        "--no-resolve-image", "--stop-signal=KILL", "demo/web:1")  # fmt: skip
         cluster.await_running("m1", "web", 1)
         in_volume(cluster, "m1", "echo kept >/data/row")
@@ -40,10 +53,29 @@ def in_volume(cluster: Cluster, host: str, script: str) -> str:
     return cluster.docker(host, *run, "-c", script)
 
 
+def specs(cluster: Cluster, host: str) -> dict[str, object]:
+    """Return what users have declared in the store, by kind and ID."""
+    found = {
+        f"{kind}/{item['ID']}": item["Spec"]
+        for kind in ("services", "secrets", "configs")
+        for item in cluster.call(host, f"/{kind}")
+    }
+    network = cluster.call(host, "/networks/inner")
+    return found | {"network": {key: network[key] for key in ("Id", "Labels", "IPAM")}}
+
+
+def deploy_two_versions(user: User) -> None:
+    for version in ("1", "2"):
+        (user.folder / "compose.yaml").write_text(COMPOSE % version)
+        user.shoal("deploy", "--name=shop")
+
+
 def check_restored(cluster: Cluster, host: str, release: Version) -> None:
     assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {TODAY.number}"
     (task,) = eventually(lambda: cluster.containers_on(host, "web"), bool)
     assert cluster.docker(host, "exec", task, "cat", "/run/secrets/key") == "sealed"
+    assert cluster.docker(host, "exec", task, "cat", "/settings") == "plain"
+    eventually(lambda: cluster.get(host, 8095), lambda page: "demo/web:1" in page)
     assert in_volume(cluster, host, "cat /data/row") == "kept"
     had_dockerenv = series(release.number) >= (0, 6)
     assert (
@@ -55,6 +87,8 @@ def check_restored(cluster: Cluster, host: str, release: Version) -> None:
 @since_second
 def test_backup_files_of_a_release_are_restored_on_a_new_host(user, release) -> None:
     cluster = user.cluster
+    deploy_two_versions(user)
+    before = specs(cluster, "m1")
     user.shoal("backup", "cluster.backup")
     user.shoal("volume", "backup", "data", "volume.backup")
     cluster.sandbox("kill", "m1")
@@ -64,6 +98,10 @@ def test_backup_files_of_a_release_are_restored_on_a_new_host(user, release) -> 
     assert f"Shoal {release.number}" in said
     user.shoal("volume", "restore", "data", "volume.backup", host="w1")
     check_restored(cluster, "w1", release)
+    assert list(lost(before, specs(cluster, "w1"))) == []
+    user.shoal("rollback", "shop", "1", host="w1")
+    spec = cluster.call("w1", "/services/shop_web")["Spec"]
+    assert spec["TaskTemplate"]["ContainerSpec"]["Env"] == ["RELEASE=1"]
 
 
 @pytest.mark.parametrize("release", ["first"], indirect=True)
@@ -71,6 +109,7 @@ def test_copy_of_the_first_release_s_state_is_restored(user, release) -> None:
     """0.1 has no `shoal backup`, so its backup is a copy of a stopped manager's files."""
     cluster = user.cluster
     state = cluster.etcd_directory("m1").parent
+    before = specs(cluster, "m1")
     names = ("etcd", "manager", "identity", "volumes")
     cluster.sandbox("stop", "m1")
     backup = subprocess.check_output(["tar", "-c", "-C", state, *names])
@@ -81,9 +120,9 @@ def test_copy_of_the_first_release_s_state_is_restored(user, release) -> None:
     for name in names:
         shutil.rmtree(state / name)
     subprocess.run(["tar", "-x", "-C", state], input=backup, check=True)
-    cluster.shoal = (str(TODAY.shoal),)
-    cluster.sandbox("start", "m1")
+    start_with(cluster, "m1", TODAY)
     # The agent has seen later state, as after a return to a snapshot.
     await_problem(cluster, "--force-new-cluster")
     user.shoal("cluster", "recover", "--force-new-cluster", "--yes")
     check_restored(cluster, "m1", release)
+    assert list(lost(before, specs(cluster, "m1"))) == []

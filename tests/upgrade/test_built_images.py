@@ -1,4 +1,4 @@
-"""Built images keep their digests while 0.5.0, which writes plain layers, is replaced."""
+"""Built images keep their digests after an upgrade from 0.5.0, which wrote plain layers."""
 
 import json
 from collections.abc import Iterator
@@ -8,10 +8,9 @@ import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
-from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import check_no_daemon_failed, restart_with
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
 
@@ -31,20 +30,6 @@ def cluster(fifth: Version) -> Iterator[Cluster]:
         yield hosts
 
 
-def switch(cluster: Cluster, host: str, version: Version) -> None:
-    restart_with(cluster, host, version)
-    cluster.shoal = (str(TODAY.shoal),)
-
-    def is_known_to(manager: str) -> bool:
-        nodes = (cluster.call(manager, "/shoal/v1/upgrade") or {}).get("nodes", ())
-        is_listed = (host, version.number) in [(n["hostname"], n["version"]) for n in nodes]
-        return is_listed and all(
-            cluster.node_state(manager, h) == "Ready" for h in cluster.hosts
-        )
-
-    eventually(lambda: [is_known_to("m1"), is_known_to("m2")], all, 60)
-
-
 def image_of(cluster: Cluster) -> str:
     spec = cluster.call("m1", "/services/shop_web")["Spec"]
     return spec["TaskTemplate"]["ContainerSpec"]["Image"]
@@ -59,7 +44,7 @@ def gzipped(cluster: Cluster, host: str) -> list[bool]:
 
 
 def test_unchanged_deploy_restarts_nothing_before_and_after_layers_are_compressed(
-    cluster: Cluster, fifth: Version, tmp_path: Path
+    cluster: Cluster, tmp_path: Path
 ) -> None:
     (tmp_path / "Dockerfile").write_text(DOCKERFILE)
     (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": {"web": WEB}}))
@@ -72,22 +57,15 @@ def test_unchanged_deploy_restarts_nothing_before_and_after_layers_are_compresse
         assert before in (None, (image_of(cluster), cluster.containers()))
 
     deploy("m1", "1")
-    switch(cluster, "m1", TODAY)
-    deploy("m1")
+    upgrade_directly(cluster)
+    for manager in ("m1", "m2"):
+        deploy(manager)
+    assert gzipped(cluster, "w1") == [False, False]
 
-    deploy("m1", "2")
-    assert gzipped(cluster, "w1") == [False, False]  # m2 would decompress them
-    deploy("m2")
-
-    switch(cluster, "m2", TODAY)
-    deploy("m2")
     deploy("m2", "3")
-    assert gzipped(cluster, "w1") == [True, True]  # on a worker of 0.5.0
+    assert gzipped(cluster, "w1") == [True, True]
     deploy("m1")
-
-    switch(cluster, "m2", fifth)  # as after a failed upgrade
     deploy("m2")
-    assert gzipped(cluster, "m2") == [True, True]
     saved = tmp_path.with_name("saved.tar")
     cluster.docker("m2", "save", "-o", str(saved), image_of(cluster))
     cluster.docker("m2", "load", "-i", str(saved))

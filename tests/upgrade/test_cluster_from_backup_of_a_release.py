@@ -1,4 +1,4 @@
-"""`shoal cluster create --from` with the backups and the hosts of earlier releases."""
+"""`shoal cluster create --from` with the backups of earlier releases."""
 
 import shutil
 from collections.abc import Iterator
@@ -43,10 +43,6 @@ def hosts(release: Version, tmp_path: Path, monkeypatch) -> Iterator[MeshCluster
 @pytest.mark.parametrize("release", ["third"], indirect=True)
 def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path):
     create = "cluster", "create", "--from", str(tmp_path / "backups"), "m2"
-    with ssh_hosts(hosts.plan) as laptop:
-        assert "too old for --from" in laptop.refused(*create)
-    assert not hosts.call("m2", "/info")["Swarm"]["NodeID"]
-
     restart_with(hosts, "m2", TODAY)
     with ssh_hosts(hosts.plan) as laptop:
         done = laptop.run("shoal", *create)
@@ -57,7 +53,7 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path
     assert rows(hosts, "m2") == {"saved"}
 
 
-@pytest.mark.parametrize("release", ["fourth", "fifth", "sixth"], indirect=True)
+@pytest.mark.parametrize("release", ["fourth", "fifth", "sixth", "seventh"], indirect=True)
 def test_backups_with_images_bring_the_app_back_without_its_project(hosts, tmp_path):
     shutil.rmtree(tmp_path / "shop")
     restart_with(hosts, "m2", TODAY)

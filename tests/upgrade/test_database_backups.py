@@ -1,7 +1,6 @@
-"""Backups of real PostgreSQL by 0.5.0, while its node is older than the manager, and later."""
+"""Backups of real PostgreSQL by 0.5.0 are restored after an upgrade."""
 
 import re
-import subprocess
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
@@ -12,10 +11,9 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.images.database_images import import_postgres
 from tests.e2e.test_data_upgrade import WRITE, WRITES
 from tests.e2e.upgraded_database import UPGRADE, Shop
-from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import check_no_daemon_failed, take
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
 
@@ -38,7 +36,9 @@ def newest_backup(shop: Shop) -> str:
     return shop.shoal("app", "backups", "shop").splitlines()[1].split()[0]
 
 
-def test_backups_and_restores_report_the_truth_with_an_old_node(shop, tmp_path) -> None:
+def test_old_dump_is_restored_and_old_files_of_another_major_are_refused(
+    shop, tmp_path
+) -> None:
     project = ("-f", str(tmp_path / "compose.yaml"))
     shop.declare(17)
     shop.shoal("deploy", *project)
@@ -51,29 +51,13 @@ def test_backups_and_restores_report_the_truth_with_an_old_node(shop, tmp_path) 
     shop.shoal(*BACK_UP)
     old_dump = newest_backup(shop)
 
-    take(shop.cluster, "m1", TODAY, manager="m1")
+    upgrade_directly(shop.cluster)
     shop.declare(18)
-    # The store says "ready" also before the worker has connected to the new manager.
-    command = (*shop.cluster.shoal, "-H", shop.cluster.hosts["m1"]["docker_host"])
-    dry_run = (*command, *UPGRADE, *project, "--no-backup", "--dry-run")
-    eventually(
-        lambda: subprocess.run(dry_run, capture_output=True, check=False),
-        lambda done: not done.returncode,
-    )
     shop.shoal(*UPGRADE, *project, "--no-backup")
     shop.sql(WRITE)
     assert re.search("dump .* ok", shop.shoal(*BACK_UP))
-    new_dump = newest_backup(shop)
-    shop.inside("sh", "-c", "ln -sf /bin/false $(command -v pg_dumpall)")
-    assert re.search("dump .* failed", shop.shoal(*BACK_UP, status=1))
-    assert newest_backup(shop) == new_dump  # an old node saves no files instead
-
-    # An old node reports no versions of staged files, so only the verdict notices.
-    assert "The data is restored" in shop.shoal(*RESTORE, old_files, status=1)
-    shop.shoal(*RESTORE, new_dump)
     assert shop.sql(WRITES) == "2"
 
-    take(shop.cluster, "w1", TODAY, manager="m1")
     assert "the files of PostgreSQL 17" in shop.shoal(*RESTORE, old_files, status=1)
     shop.shoal(*RESTORE, old_dump)
     assert shop.sql(WRITES) == "1"

@@ -14,8 +14,8 @@ from tests.e2e.test_service_volumes import SLEEPER
 from tests.polling import eventually
 from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.switching import upgrade_directly
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
 
@@ -62,16 +62,6 @@ class Site:
     def run(self, *flags: str) -> str:
         return self.docker("run", "--rm", *flags, "busybox", *LOOK)
 
-    def upgrade(self, host: str) -> None:
-        restart_with(self.cluster, host, TODAY)
-        eventually(
-            lambda: self.cluster.call("m1", "/shoal/v1/upgrade") or {"nodes": ()},
-            lambda status: (
-                (host, TODAY.number)
-                in [(node["hostname"], node["version"]) for node in status["nodes"]]
-            ),
-        )
-
 
 @pytest.fixture
 def site(fifth: Version, tmp_path: Path) -> Iterator[Site]:
@@ -96,13 +86,7 @@ def test_services_and_containers_of_the_release_never_gain_the_file(site: Site) 
     site.docker("run", "-d", "--name=lone", "--stop-signal=KILL", "busybox", "sleep", "9999")
     containers = site.cluster.containers()
 
-    site.upgrade("m1")
-    said = site.deploy("mixed", web={})
-    assert "node w1 runs a release before" in said
-    assert "shoal.dockerenv=true to get it once all nodes are upgraded" in said
-    site.upgrade("w1")
-    site.deploy("mixed", web={"labels": {"shoal.dockerenv": "true"}})
-    assert site.marked("mixed") == {"web"}
+    upgrade_directly(site.cluster)
     assert "No changes" in (said := site.deploy("shop", **old))
     assert WARNING not in said
     assert containers.items() <= site.cluster.containers().items()
@@ -139,8 +123,7 @@ def test_volumes_and_backups_of_the_release_keep_the_file_away(site: Site) -> No
     site.shoal("app", "backup", "shop")
     site.docker("run", "--rm", "-v", "old:/data", "busybox", "touch", "/data/row")
     site.shoal("volume", "backup", "old", archive)
-    site.upgrade("m1")
-    site.upgrade("w1")
+    upgrade_directly(site.cluster)
 
     assert site.run("-v", "new:/a").split() == ["with"]
     said = site.run("-v", "new:/a", "-v", "old:/b", "-v", "copy:/c")
@@ -186,8 +169,7 @@ def test_host_paths_of_the_release_keep_the_file_away(site: Site) -> None:
     site.docker("create", "--name=lone", f"-v{paths['run']}:/data", *system, "busybox")
     site.docker("create", "--name=other", "-vbound:/data", f"-v{paths['new']}:/n:ro", "busybox")
     site.cluster.await_running("m1", "wiki_db", 1)
-    site.upgrade("m1")
-    site.upgrade("w1")
+    upgrade_directly(site.cluster)
 
     site.docker("rm", "lone", "other")
     site.docker("volume", "rm", "bound")
@@ -196,7 +178,7 @@ def test_host_paths_of_the_release_keep_the_file_away(site: Site) -> None:
     eventually(
         lambda: site.docker("ps", "-aq") + site.docker("network", "ls"), _is_without_wiki
     )
-    site.upgrade("m1")
+    site.cluster.kill_agent("m1")
 
     said = site.run(f"-v{paths['run']}:/data")
     assert said.startswith("without")
@@ -218,24 +200,3 @@ def test_host_paths_of_the_release_keep_the_file_away(site: Site) -> None:
 
 def _is_without_wiki(listing: str) -> bool:
     return listing.startswith("NETWORK") and "wiki" not in listing
-
-
-def test_container_has_the_file_again_after_a_downgrade_and_an_upgrade(
-    site: Site, fifth: Version
-) -> None:
-    site.upgrade("m1")
-    for name in ("kept", "removed"):
-        flags = ("-d", f"--name={name}", f"-v{name}:/data", "--stop-signal=KILL")
-        site.docker("run", *flags, "busybox", "sleep", "9999")
-    restart_with(site.cluster, "m1", fifth)
-    site.docker("commit", "removed", "committed")
-    assert site.docker("run", "--rm", "committed", *LOOK).strip() == "without"
-    site.docker("rm", "-f", "removed")
-    site.docker("volume", "rm", "removed")
-    site.docker("restart", "kept")
-    assert site.docker("exec", "kept", *LOOK).strip() == "without"
-
-    site.upgrade("m1")
-    site.docker("restart", "kept")
-    assert site.docker("exec", "kept", *LOOK).strip() == "with"
-    assert site.docker("diff", "kept") == ""

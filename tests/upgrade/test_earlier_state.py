@@ -1,4 +1,4 @@
-"""The only manager returns to a snapshot, while its worker still runs 0.5.0."""
+"""The only manager returns to a snapshot, while its worker still runs the last release."""
 
 from pathlib import Path
 
@@ -14,9 +14,9 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 def test_older_worker_shows_the_advice_and_follows_the_new_cluster(
-    fifth: Version, tmp_path: Path
+    seventh: Version, tmp_path: Path
 ) -> None:
-    with release_sandbox(fifth, 1, 1, kind=MeshCluster) as hosts:
+    with release_sandbox(seventh, 1, 1, kind=MeshCluster) as hosts:
         restart_with(hosts, "m1", TODAY)
         return_to_snapshot(hosts, tmp_path / "etcd", worker_calls_late=False)
         assert "--force-new-cluster" in hosts.docker("w1", "info", "-f", "{{.Swarm.Error}}")

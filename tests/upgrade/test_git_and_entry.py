@@ -25,7 +25,7 @@ from tests.upgrade.connections import repeating
 from tests.upgrade.difference import lost
 from tests.upgrade.inventory import Inventory, inventory
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import check_no_daemon_failed, logged, take
+from tests.upgrade.switching import check_no_daemon_failed, logged, take, upgrade_directly
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version
 
@@ -148,15 +148,14 @@ def site(request: pytest.FixtureRequest, fourth: Version, tmp_path: Path) -> Ite
 
 
 def upgrade(site: Site, release: Version) -> None:
-    """Upgrade each manager. Then the floating IP's holder goes back, and forward again."""
+    """Upgrade directly. Then the floating IP's holder goes back one release, and forward."""
 
     def check_holder() -> None:
         assert site.lan.holders() == [holder]
 
     holder, before = site.lan.settled(), site.inventory()
     with site.no_request_fails(), repeating(check_holder):
-        for host in ("m2", "m3", "m1"):  # the leader last, as in `shoal cluster upgrade`
-            take(site.cluster, host, TODAY)
+        upgrade_directly(site.cluster)
         for version in (release, TODAY):
             take(site.cluster, holder, version)
         assert site.lan.settled() == holder
@@ -232,8 +231,10 @@ def check_entry_follows_the_nodes(site: Site) -> None:
     eventually(lan.holders, lambda left: not left)
 
 
-def test_state_of_0_4_is_whole_and_works_after_the_upgrade(site: Site, fourth: Version) -> None:
-    upgrade(site, fourth)
+def test_state_of_0_4_is_whole_and_works_after_the_upgrade(
+    site: Site, seventh: Version
+) -> None:
+    upgrade(site, seventh)
     check_push_deploys(site)
     check_review_app(site)
     check_held_deploy(site)

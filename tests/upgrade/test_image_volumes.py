@@ -15,7 +15,7 @@ from tests.e2e.diagnoses import await_problem
 from tests.e2e.test_service_volumes import SLEEPER, inside
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
+from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
@@ -34,21 +34,8 @@ def cluster(fourth: Version) -> Iterator[Cluster]:
         yield hosts
 
 
-def switch(cluster: Cluster, host: str, version: Version) -> None:
-    restart_with(cluster, host, version)
-    cluster.shoal = (str(TODAY.shoal),)
-    eventually(
-        lambda: cluster.call("m1", "/shoal/v1/upgrade"),
-        lambda status: (
-            status
-            and (host, version.number)
-            in [(n["hostname"], n["version"]) for n in status["nodes"]]
-        ),
-    )
-
-
 def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
-    cluster: Cluster, fourth: Version, tmp_path: Path
+    cluster: Cluster, seventh: Version, tmp_path: Path
 ) -> None:
     run = partial(shoal, cluster, "m1")
     (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": SERVICES}))
@@ -60,8 +47,7 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     inside(cluster, "w1", "shop_seeded", "echo scratch >/tmp/file")
     containers = cluster.containers()
 
-    switch(cluster, "w1", TODAY)
-    switch(cluster, "m1", TODAY)
+    upgrade_directly(cluster)
     assert cluster.containers() == containers
     assert "starts without the data in its anonymous volume at /data" in forecast()
     said = deploy()
@@ -70,8 +56,8 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     assert NOTICE not in deploy()
     eventually(forecast, lambda text: "its data in /data is there" in text)
 
-    switch(cluster, "m1", fourth)
-    switch(cluster, "m1", TODAY)
+    for version in (seventh, TODAY):
+        take(cluster, "m1", version, manager="m1")
     eventually(forecast, lambda text: "its data in /data is there" in text)
     assert "its data in /data is there" in run("status", "--node-loss")
     assert cluster.containers() == containers

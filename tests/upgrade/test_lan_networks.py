@@ -8,8 +8,8 @@ import pytest
 from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.test_lan_networks import APP, deploy
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.switching import upgrade_directly
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
 
@@ -44,9 +44,7 @@ def test_unchanged_project_keeps_its_containers(cluster: Cluster, tmp_path: Path
     for service in ("dns", "db", "web"):
         cluster.await_running("m1", f"{APP}_{service}", 1)
     before = cluster.containers()
-    for host in cluster.hosts:
-        restart_with(cluster, host, TODAY)
-    cluster.shoal = (str(TODAY.shoal),)
+    upgrade_directly(cluster)
 
     status, output = deploy(cluster, tmp_path, text)
     assert (status, cluster.containers()) == (0, before), output

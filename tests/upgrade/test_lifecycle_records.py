@@ -18,11 +18,11 @@ from tests.e2e.test_image_updates import Wiki
 from tests.polling import eventually
 from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import check_no_daemon_failed, take
+from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 BUSYBOX = {"image": "busybox:latest", "pull_policy": "never", "stop_signal": "KILL"}
 SERVER = {
@@ -54,10 +54,6 @@ def declare(user: User, app: str, **services: object) -> tuple[str, ...]:
     return "deploy", f"--name={app}", f"--file={file}"
 
 
-def upgrade(cluster: Cluster) -> None:
-    take(cluster, "m1", TODAY, manager="m1")
-
-
 def test_first_start_goes_on_and_converted_job_stays_done(cluster: Cluster, user: User) -> None:
     def failed_probes() -> int:
         return int(cluster.docker("m1", "inspect", "-f", "{{.State.Health.FailingStreak}}", db))
@@ -80,7 +76,7 @@ def test_first_start_goes_on_and_converted_job_stays_done(cluster: Cluster, user
             client.kill()  # the leader goes on with the rollout
     eventually(failed_probes, bool)
 
-    upgrade(cluster)
+    upgrade_directly(cluster)
     failed_before = failed_probes()
     eventually(failed_probes, lambda failed: failed >= failed_before + 3)
     assert "No changes" in user.shoal(*deploy_shop)
@@ -108,7 +104,7 @@ def test_rejected_image_is_not_deployed_again(cluster: Cluster, user: User, tmp_
         assert wiki.release() == "rejected"
         user.shoal("rollback", "wiki")
 
-        upgrade(cluster)
+        upgrade_directly(cluster)
         user.shoal(*deploy)
         assert wiki.release() == "one"
         wiki.publish("fixed")
@@ -134,7 +130,7 @@ def test_doubted_backup_keeps_its_mark(cluster: Cluster, user: User, tmp_path: P
     newest, *earlier = marks()
     assert (newest, set(earlier)) == (True, {False})
 
-    upgrade(cluster)
+    upgrade_directly(cluster)
     assert marks() == [newest, *earlier]
     user.exec("shop_db", "rm", "/data/row")
     said = user.shoal("app", "restore", "shop", "--yes", "--no-backup")

@@ -12,8 +12,8 @@ from tests.e2e.test_changed_volume_options import bind
 from tests.e2e.test_service_volumes import SLEEPER, inside, on
 from tests.project_files import write_files
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.test_image_volumes import switch
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.switching import upgrade_directly
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
 
@@ -26,7 +26,7 @@ def test_mounts_change_only_when_the_project_asks(fifth: Version, tmp_path: Path
         cluster.load("busybox-latest")
         run = partial(inside, cluster, "w1", "shop_db")
 
-        def deploy(device: str, *secrets: object, status: int = 0) -> str:
+        def deploy(device: str, *secrets: object) -> str:
             db = {"secrets": ["key", *secrets], "volumes": ["data:/data"]}
             document = {
                 "services": {"db": SLEEPER | on("node.hostname==w1") | db},
@@ -35,29 +35,22 @@ def test_mounts_change_only_when_the_project_asks(fifth: Version, tmp_path: Path
             }
             (file := tmp_path / "compose.yaml").write_text(json.dumps(document))
             words = ("deploy", "--yes", "--name=shop", "-f", str(file))
-            return shoal(cluster, "m1", *words, status=status)
+            return shoal(cluster, "m1", *words)
 
         deploy("old")
         containers = cluster.containers()
-        cluster.shoal = (str(TODAY.shoal),)
-        assert "mounts ./key as root's and readable for all" in deploy("old")
-        assert "needs Shoal 0.6" in deploy("old", "none", status=1)
-
-        switch(cluster, "m1", TODAY)
+        upgrade_directly(cluster)
         said = deploy("old")
         assert "No changes" in said
         assert 'set `uid: "999", gid: "999", mode: 0600`' in said
-        assert "upgrade w1" in deploy("new", status=1)
         assert cluster.containers() == containers
         added = ("none", {"source": "key", "target": "/key"})
         deploy("old", *added)
         modes = run("stat -c %a:%u:%s /run/secrets/key /key /run/secrets/none").split()
         assert modes == ["444:0:3", "600:999:3", "444:0:0"]
 
-        switch(cluster, "w1", TODAY)
         deploy("new", *added)
         assert run("cat /data/name") == "new"
-        switch(cluster, "w1", fifth)
         shoal(cluster, "m1", "app", "rm", "shop", "--volumes", "--yes")
         assert [(tmp_path / name / "name").read_text() for name in ("old", "new")] == [
             "old",

@@ -16,6 +16,7 @@ from tests.e2e.cluster import Cluster
 from tests.integration.network.lab import inside
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import start_with, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
@@ -67,32 +68,24 @@ class Container:
 
 
 def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
-    host: Cluster, third: Version, fourth: Version, fifth: Version, sixth: Version
+    host: Cluster, seventh: Version
 ) -> None:
-    with_interim_server = [(str(version.shoal),) for version in (sixth, TODAY)]
-
     def await_answers() -> None:
         eventually(lambda: [container.resolves() for container in containers], all)
-
-    def switch(version: Version) -> None:
-        host.sandbox("stop", "m1")
-        if host.shoal in with_interim_server:
-            await_answers()
-        else:
-            assert not containers[0].resolves()
-        host.shoal = (str(version.shoal),)
-        host.sandbox("start", "m1")
-        await_answers()
 
     with ExitStack() as sockets:
         containers = [Container(host, f"old{net}", net, sockets) for net in ("local", "wide")]
         await_answers()
-        switch(TODAY)
+        upgrade_directly(host)
+        await_answers()
         containers.append(Container(host, "new", "local", sockets))
         with containers[0].open_socket(socket.SOCK_DGRAM) as own_server:
             own_server.bind(("0.0.0.0", 53))
             await_answers()
             os.kill(host.pids("m1")["agent"], signal.SIGKILL)
             await_answers()
-        for version in (sixth, fifth, TODAY, fourth, third, TODAY):
-            switch(version)
+        for version in (seventh, TODAY):
+            host.sandbox("stop", "m1")
+            await_answers()  # from the interim server
+            start_with(host, "m1", version)
+            await_answers()

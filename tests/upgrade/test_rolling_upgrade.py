@@ -1,72 +1,21 @@
-"""A cluster of each release is upgraded to this version, host by host, under load."""
+"""A filled cluster of the last release is upgraded host by host, and back, under load."""
 
-import os
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from functools import partial
-from pathlib import Path
 
 import pytest
 
-from shoal.cli.sandbox.registry import DEFAULT_BASE
-from tests.e2e.cluster import Cluster, build_images, container_of, pid_of, vip_of
-from tests.e2e.load import Load
-from tests.e2e.mesh_cluster import MeshCluster
+from tests.e2e.cluster import Cluster, container_of
 from tests.polling import eventually
-from tests.upgrade.apps_and_settings import AppsAndSettings, apps_and_settings
-from tests.upgrade.belongings import OWNERS, PORT, bring
-from tests.upgrade.canary_and_volumes import CanaryAndVolumes
-from tests.upgrade.difference import lost
-from tests.upgrade.inventory import Inventory, inventory
-from tests.upgrade.switching import check_no_daemon_failed, logged, take
-from tests.upgrade.user import User
-from tests.upgrade.versions import FIRST, SECOND, THIRD, TODAY, Version
-from tests.volume_watchdog import watchdog
+from tests.upgrade.filled_cluster import MARKS, added_data, blog, cluster, nothing_lost
+from tests.upgrade.switching import take
+from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.alone, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+__all__ = ["added_data", "blog", "cluster"]
 
-PAUSE = 0.05
-"""Each load thread's pause, which leaves most of the CPU time to the daemons."""
-MESH_PAUSE = 0.25
-"""The same on a mesh, where WireGuard in user space makes each request expensive."""
+pytestmark = MARKS
 
-
-@pytest.fixture
-def cluster(release: Version, network: str) -> Iterator[MeshCluster]:
-    """Three managers and two workers of a release, with services, containers and volumes."""
-    build_images()
-    found = MeshCluster(f"u{os.getpid() % 100000}")
-    found.shoal = (str(release.shoal),)
-    down = (str(TODAY.shoal), "sandbox", "down", "--name", found.name)
-    with watchdog(DEFAULT_BASE / found.name, 850, down):
-        try:
-            found.up(3, 2, *(["--mesh"] if network == "mesh" else []))
-            bring(found)
-            yield found
-        finally:
-            found.sandbox("down")
-
-
-@pytest.fixture
-def added_data(
-    cluster: Cluster, release: Version, tmp_path: Path
-) -> Iterator[AppsAndSettings | None]:
-    """The data that 0.2.0 added; None for the release before it."""
-    if release.commit == FIRST:
-        yield None
-        return
-    with apps_and_settings(cluster, tmp_path) as data:
-        yield data
-
-
-@pytest.fixture
-def blog(cluster, release, added_data, tmp_path) -> CanaryAndVolumes | None:
-    """The data that 0.3.0 added; None for the releases before it."""
-    if release.commit in (FIRST, SECOND):
-        return None
-    data = CanaryAndVolumes(User(cluster, tmp_path / "blog"))
-    data.create()
-    return data
+HOSTS = ("m2", "m3", "m1", "w1", "w2")
+"""In the order of `shoal cluster upgrade`."""
 
 
 def use(cluster: Cluster, one: str, other: str) -> None:
@@ -128,123 +77,84 @@ def end_slow_update(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "slow")
 
 
-def step_back(cluster: Cluster, host: str, *versions: Version) -> None:
+def step_back(cluster: Cluster, host: str, version: Version) -> None:
     """Downgrade a host; a container started by this version must keep working."""
     cluster.docker(host, "run", "-d", "--name", "young", "--network", "own", "-p", "8099:80",
                    "-v", "young:/young", "--log-opt", "max-size=1m", "demo/web:1")  # fmt: skip
     state = ("inspect", "-f", "{{json .State}}", "young")
     before = cluster.docker(host, *state)
-    for version in versions:
-        take(cluster, host, version)
+    take(cluster, host, version)
     assert cluster.docker(host, *state) == before
     cluster.docker(host, "restart", "-t", "1", "young")
     eventually(partial(cluster.get, host, 8099), lambda said: "demo/web:1" in said)
 
 
-def check_that_it_starts_anew(cluster: Cluster) -> None:
-    """Check that new containers can use the objects that the release stored."""
-    cluster.docker("m1", "service", "update", "--force", "front")
-    host = cluster.tasks("m1", "front")[0][0]
-    front = container_of(cluster, host, "front")
-    words = ("cat", "/run/secrets/key", "/settings")
-    assert cluster.docker(host, "exec", front, *words) == "a secret, or settings" * 2
-    for host in OWNERS:
-        cluster.docker(host, "restart", "-t", "1", "kept")
-        assert cluster.docker(host, "exec", "kept", "cat", "/letters/first") == "dear"
-        asked = ("exec", "kept", "wget", "-qO-", "http://front")
-        eventually(partial(cluster.docker, host, *asked), lambda said: "demo/web:1" in said)
-        eventually(partial(cluster.get, host, 8097), lambda said: "demo/web:1" in said)
+def check_both_clients_deploy(cluster: Cluster, data, release: Version, host: str) -> None:
+    for client in (release, TODAY):
+        cluster.shoal = (str(client.shoal),)
+        data.check_deploy_through(host)
 
 
-def mesh_inventory(cluster: MeshCluster) -> Inventory:
-    """Return each host's IP address and keys on the mesh, once all hosts reach each other."""
-    if not cluster.plan.mesh:
-        return {}
-    cluster.await_paths()
-    reads = (cluster.mesh_address, cluster.public_key, cluster.peer_keys)
-    return {f"{host}/mesh": [read(host) for read in reads] for host in cluster.hosts}
-
-
-@contextmanager
-def nothing_lost(
-    cluster: MeshCluster, *data: AppsAndSettings | CanaryAndVolumes | None
-) -> Iterator[None]:
-    """Send requests during the block. Then check them, all data, and the daemons' logs."""
-
-    def everything() -> Inventory:
-        found = {**inventory(cluster), **mesh_inventory(cluster)}
-        for part in filter(None, data):
-            found |= part.inventory()
-        return found
-
-    before = everything()
-    asked = vip_of(cluster, "front", "sealed")
-    pause = MESH_PAUSE if cluster.plan.mesh else PAUSE
-    loads = (
-        Load(cluster.hosts["w1"]["address"], PORT, pause=pause),
-        Load(asked, 80, pid_of(cluster, "w2", "everywhere"), pause=pause),
-    )
-    with ExitStack() as stack:
-        for load in loads:
-            stack.enter_context(load)
-        yield
-    gone = list(lost(before, everything()))
-    # if a host's daemons are stopped for over 15 s, its node is down and its tasks move
-    assert not gone, "\n".join([*gone, *logged(cluster, '"reason": "node down"')])
-    for load in loads:
-        assert load.failures == {}
-        assert load.answered > 100
-    check_that_it_starts_anew(cluster)
-    for part in filter(None, data):
-        part.check_usable()
-    check_no_daemon_failed(cluster)
-
-
-@pytest.mark.parametrize(("release", "network"), [("sixth", "mesh")], indirect=["release"])
-def test_upgrade_from_the_last_release_loses_nothing(cluster, added_data, blog) -> None:
+@pytest.mark.parametrize(("release", "network"), [("seventh", "mesh")], indirect=["release"])
+def test_upgrade_from_the_last_release_loses_nothing(
+    cluster, release, added_data, blog
+) -> None:
     with nothing_lost(cluster, blog, added_data):
-        for host in ("m2", "m3", "m1", "w1", "w2"):  # as `shoal cluster upgrade` does
+        cluster.shoal = (str(TODAY.shoal),)
+        added_data.check_deploy_through("m1")
+        for host in HOSTS:
             take(cluster, host, TODAY)
             blog.add_row(host)
+        cluster.shoal = (str(release.shoal),)
+        added_data.check_deploy_through("m1")
+        cluster.shoal = (str(TODAY.shoal),)
 
 
 @pytest.mark.release
-@pytest.mark.parametrize(
-    ("release", "network"),
-    [
-        ("first", "plain"),
-        ("second", "plain"),
-        ("third", "plain"),
-        ("third", "mesh"),
-        ("fourth", "plain"),
-        ("fourth", "mesh"),
-        ("fifth", "plain"),
-        ("fifth", "mesh"),
-        ("sixth", "plain"),
-        ("sixth", "mesh"),
-    ],
-    indirect=["release"],
-)
+@pytest.mark.parametrize("release", ["seventh"], indirect=True)
+@pytest.mark.parametrize("network", ["plain", "mesh"])
 def test_rolling_upgrade_loses_no_data_and_no_request(
-    cluster, release, third, fourth, added_data, blog
+    cluster, release, added_data, blog
 ) -> None:
-    steps = {SECOND: (fourth, third), THIRD: (fourth,)}.get(release.commit, ())
     with nothing_lost(cluster, blog, added_data):
         take(cluster, "w1", TODAY)
         change_role(cluster, "w1")  # it joins managers of the release
         take(cluster, "m2", TODAY)
         use(cluster, "m2", "m1")
-        if added_data:
-            added_data.check_deploy_through("m2")  # the leader is still of the release
-        if blog:
-            blog.add_row("mixed")
+        check_both_clients_deploy(cluster, added_data, release, "m2")  # under the old leader
+        blog.add_row("mixed")
         begin_slow_update(cluster)
         take(cluster, "m1", TODAY)
         take(cluster, "m3", TODAY)
         end_slow_update(cluster)
-        step_back(cluster, "m3", *steps, release)
+        step_back(cluster, "m3", release)
         assert cluster.leader("m2") != "m3"
         use(cluster, "m3", "m1")
+        check_both_clients_deploy(cluster, added_data, release, "m3")  # under a new leader
         change_role(cluster, "w2")  # a host of the release joins managers of this version
         take(cluster, "m3", TODAY)
         take(cluster, "w2", TODAY)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("release", "network"), [("seventh", "mesh")], indirect=["release"])
+def test_whole_cluster_returns_to_the_last_release(cluster, release, added_data, blog) -> None:
+    with nothing_lost(cluster, blog, added_data):
+        for version in (TODAY, release):
+            for host in HOSTS:
+                take(cluster, host, version)
+            blog.add_row(version.number)
+            added_data.check_deploy_through("m1")
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("release", "network"), [("first", "plain"), ("sixth", "mesh")], indirect=["release"]
+)
+def test_older_cluster_goes_through_the_last_release(
+    cluster, seventh, added_data, blog
+) -> None:
+    with nothing_lost(cluster, blog, added_data):
+        for version in (seventh, TODAY):
+            for host in HOSTS:
+                take(cluster, host, version)

@@ -3,6 +3,7 @@
 import os
 import subprocess
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +14,7 @@ from tests.polling import eventually
 from tests.project_files import write_files
 from tests.upgrade.connections import Connections, repeating
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
+from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
@@ -64,13 +65,13 @@ CALLS = (
 class Shop:
     """The app, with connections between its services."""
 
-    def __init__(self, cluster: Cluster, folder: Path, old: Version) -> None:
-        self.cluster, self.folder, self._old = cluster, folder, old
+    def __init__(self, cluster: Cluster, folder: Path) -> None:
+        self.cluster, self.folder = cluster, folder
         self.calls: dict[tuple[str, str], Connections] = {}
         self.addresses: dict[str, str] = {}
         self._containers: dict[str, str] = {}
 
-    def create(self) -> None:
+    def create(self, release: Version) -> None:
         """Deploy, so that all services without constraints run on m1."""
         first = UNCONSTRAINED.replace("ADDRESS", self.cluster.hosts["m1"]["address"])
         write_files(self.folder, {"config/db.conf": "1"})
@@ -80,7 +81,7 @@ class Shop:
                     "m1", "node", "update", "--availability", availability, host
                 )
             write_files(self.folder, {"compose.yaml": text})
-            self.deploy(self._old)
+            self.deploy(release)
         self.run("db", "echo written >/config/state")
         self.addresses = {
             name: vip_of(self.cluster, f"{APP}_{name}", f"{APP}_default") for name in HOSTS
@@ -132,17 +133,17 @@ class Shop:
         self.connect(service)
         self.check()
 
-    def switch(self, host: str, version: Version) -> None:
-        """Restart a host's daemons with a version, under traffic."""
+    @contextmanager
+    def under_traffic(self) -> Iterator[None]:
+        """Check that the block breaks no connection and restarts no container."""
         with repeating(self._check_connections):
-            restart_with(self.cluster, host, version)
-            eventually(lambda: self.cluster.node_state("m1", host), "Ready".__eq__)
+            yield
             for client, server in CALLS:
                 self._await_answer(client, server)
         self.check()
 
-    def check_both_clients(self) -> None:
-        for client in (TODAY, self._old):
+    def check_clients(self, *clients: Version) -> None:
+        for client in clients:
             assert "No changes" in self.deploy(client)
             assert APP in self.shoal(client, "status")
         self.check()
@@ -169,28 +170,23 @@ class Shop:
 def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
     with release_sandbox(third, 1, 2) as cluster:
         cluster.load("busybox-latest")
-        found = Shop(cluster, tmp_path, third)
+        found = Shop(cluster, tmp_path)
         try:
-            found.create()
+            found.create(third)
             yield found
         finally:
             for connections in found.calls.values():
                 connections.close()
 
 
-def test_app_runs_through_upgrade_and_downgrade(
-    shop: Shop, third: Version, fourth: Version
-) -> None:
+def test_app_runs_through_upgrade_and_downgrade(shop: Shop, seventh: Version) -> None:
     address = shop.addresses["db"]
-    shop.switch("w1", TODAY)
-    shop.check_both_clients()
-    shop.switch("m1", TODAY)
-    shop.check_both_clients()
+    with shop.under_traffic():
+        upgrade_directly(shop.cluster)
+    shop.check_clients(TODAY, seventh)
     shop.restart("db")
     assert shop.run("db", "hostname -i") == address
     shop.restart("far")
-    shop.switch("w2", TODAY)
-    shop.check_both_clients()
 
     write_files(shop.folder, {"config/db.conf": "2"})
     shop.deploy(TODAY)
@@ -199,11 +195,11 @@ def test_app_runs_through_upgrade_and_downgrade(
     for (client, _), connections in shop.calls.items():
         if client != "near":  # it is start-first
             assert connections.sources_of_new() == {shop.addresses[client]}
-    shop.check_both_clients()
+    shop.check_clients(TODAY, seventh)
 
-    for version in (fourth, third):
-        shop.switch("w1", version)
-        shop.switch("m1", version)
+    for host in ("w1", "m1"):
+        with shop.under_traffic():
+            take(shop.cluster, host, seventh, manager="m1")
     assert shop.run("db", "hostname -i") == address
     shop.restart("db")
     assert shop.run("db", "cat /config/db.conf /config/state") == "2written"

@@ -20,9 +20,9 @@ pytestmark = [
 
 
 @pytest.fixture
-def cluster(fourth: Version) -> Iterator[Cluster]:
-    """Three managers of 0.4.0, with a task on each."""
-    with release_sandbox(fourth, 3, 0) as found:
+def cluster(seventh: Version) -> Iterator[Cluster]:
+    """Three managers of the last release, with a task on each."""
+    with release_sandbox(seventh, 3, 0) as found:
         found.load("demo-web-1")
         found.docker("m1", "service", "create", "--name=web", "--replicas=3", "demo/web:1")
         assert all(found.containers_on(host, "web") for host in found.hosts)

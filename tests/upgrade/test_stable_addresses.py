@@ -1,7 +1,7 @@
 """A single task keeps its connections while its host changes between versions."""
 
 import socket
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from tests.e2e.test_names_of_apps import APP, App
 from tests.integration.network.lab import inside
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with
+from tests.upgrade.switching import restart_with, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
@@ -26,25 +26,22 @@ def host(third: Version) -> Iterator[Cluster]:
 
 
 def test_connections_survive_upgrade_and_downgrade(
-    host: Cluster, third: Version, fourth: Version, tmp_path: Path
+    host: Cluster, seventh: Version, tmp_path: Path
 ) -> None:
     def in_namespace(service: str) -> socket.socket:
         made = inside(f"/proc/{pid_of(host, 'm1', f'{APP}_{service}')}/ns/net", socket.socket)
         made.settimeout(5)
         return made
 
-    def switch(version: Version) -> None:
+    def check_connection_survives(switch: Callable[[], None]) -> None:
         before = host.containers()
         with in_namespace("web") as listener, in_namespace("db") as client:
             listener.bind(("0.0.0.0", 0))
             listener.listen()
             client.connect((app.address("web"), listener.getsockname()[1]))
             with listener.accept()[0] as server:
-                restart_with(host, "m1", version)
-                is_new = version is not third
-                eventually(
-                    partial(app.source, "m1"), lambda seen: seen and (seen == address) == is_new
-                )
+                switch()
+                eventually(partial(app.source, "m1"), address.__eq__)
                 server.sendall(b"ping")
                 client.sendall(client.recv(4))
                 assert server.recv(4) == b"ping"
@@ -54,8 +51,8 @@ def test_connections_survive_upgrade_and_downgrade(
     app = App(host, tmp_path)
     app.deploy("node.role == manager")
     address = app.address("db")
-    switch(TODAY)
+    check_connection_survives(partial(upgrade_directly, host))
     host.docker("m1", "service", "update", "--force", "-q", f"{APP}_db")
     app.check("m1", address)
-    for version in (fourth, third, TODAY):
-        switch(version)
+    for version in (seventh, TODAY):
+        check_connection_survives(partial(restart_with, host, "m1", version))

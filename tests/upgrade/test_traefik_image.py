@@ -16,6 +16,7 @@ from tests.polling import eventually
 from tests.tools import tool
 from tests.unit.agent.images.crafting import config_of, docker_archive
 from tests.upgrade.release_sandbox import release_sandbox
+from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import Version, earlier
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
@@ -83,11 +84,7 @@ def test_upgrade_replaces_traefik_without_losing_a_request(today, site, pinned_i
     module.write_text(module.read_text().replace(OFFICIAL_IMAGE, pinned_image))
     old = cluster.containers_on("w1", PROXY_SERVICE)
 
-    cluster.shoal = (str(today.shoal),)
-    assert "run `shoal cluster upgrade` first" in site.ingress("upgrade", status=1)
-    cluster.sandbox("stop", "m1")
-    cluster.sandbox("start", "m1")
-    eventually(lambda: cluster.node_state("m1", "w1"), lambda state: state == "Ready")
+    upgrade_directly(cluster, today)
 
     with Load(cluster.hosts["w1"]["address"], 80, pause=0.2) as load:
         assert "Run `shoal ingress upgrade`" in site.ingress("on")

@@ -1,4 +1,4 @@
-"""A rollout that one release has begun is finished by the other one, in both directions."""
+"""A rollout that one version has begun is finished by the next one, or after a downgrade."""
 
 import json
 import subprocess
@@ -12,7 +12,7 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import check_no_daemon_failed, take
+from tests.upgrade.switching import check_no_daemon_failed, take, upgrade_directly
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version
 
@@ -63,9 +63,14 @@ CHANGES = {
 }
 
 
-@pytest.fixture(params=["upgrade", "downgrade"])
-def versions(request: pytest.FixtureRequest, sixth: Version) -> tuple[Version, Version]:
-    return (sixth, TODAY) if request.param == "upgrade" else (TODAY, sixth)
+@pytest.fixture(params=["direct", "upgrade", "downgrade"])
+def versions(request, sixth: Version, seventh: Version) -> tuple[Version, Version]:
+    pairs = {
+        "direct": (sixth, TODAY),
+        "upgrade": (seventh, TODAY),
+        "downgrade": (TODAY, seventh),
+    }
+    return pairs[request.param]
 
 
 @pytest.fixture
@@ -120,7 +125,10 @@ def test_other_release_finishes_rollout_and_keeps_its_new_task(
             finally:
                 client.kill()  # the leader goes on with the rollout
 
-    take(cluster, "m1", versions[1], manager="m1")
+    if versions[1] is TODAY:
+        upgrade_directly(cluster)
+    else:
+        take(cluster, "m1", versions[1], manager="m1")
     for app in CHANGES:
         user.exec(f"{app}_keeper", "touch", "/gate/open")
 

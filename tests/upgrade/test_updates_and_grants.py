@@ -24,9 +24,9 @@ from tests.servers.git_server import git_server
 from tests.tools import tool
 from tests.upgrade.difference import lost
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import check_no_daemon_failed, take
+from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -112,7 +112,7 @@ def upgrade_while_update_is_due(wiki: Wiki) -> None:
     cluster.sandbox("stop", "m1")
     assert clock.now() < due, "the release stopped too late, and may have begun the update"
     time.sleep((due - clock.now()).total_seconds())
-    take(cluster, "m1", TODAY, manager="m1")
+    upgrade_directly(cluster)
 
 
 def test_scheduled_update_runs_and_earlier_backup_is_restored_after_the_upgrade(
@@ -137,7 +137,7 @@ def test_git_grant_and_redirect_work_after_the_upgrade(
 ) -> None:
     grants, containers = shop.get("git/grants"), cluster.containers()
     assert str(user.folder) in json.dumps(grants)
-    take(cluster, "m1", TODAY, manager="m1")
+    upgrade_directly(cluster)
     await_site(shop, "one")
     # 0.6 corrects the description.
     grants["Grants"][0]["Effect"] += ", and send commands to any socket there (even with :ro)"

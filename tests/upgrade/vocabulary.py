@@ -18,36 +18,24 @@ from typing import Any
 
 import msgspec
 from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.descriptor_pb2 import DescriptorProto
 
 import proto
 import shoal
 from shoal.cli import __main__ as cli
-from shoal.model import run_options
+from shoal.common.cluster import join_wire
+from shoal.common.host import config
+from shoal.model import run_options, shoal_labels
 
 ROOT = Path(shoal.__file__).parents[1]
 Words = dict[str, Any]
-
-
-def _module(*names: str) -> Any:
-    """Import the module that this version has under one of these names."""
-    try:
-        return importlib.import_module(names[0])
-    except ModuleNotFoundError:
-        if len(names) == 1:
-            raise
-        return _module(*names[1:])
-
-
-config = _module("shoal.common.host.config", "shoal.common.config")
-join_wire = _module("shoal.common.cluster.join_wire", "shoal.common.join_wire")
-labels = _module("shoal.model.shoal_labels", "shoal.model.own_labels")
+RESERVED = "reserved"
 
 
 def commands() -> Iterator[argparse.ArgumentParser]:
     """Yield the parser of each `shoal VERB ...`."""
-    parser_class = getattr(cli, "Parser", argparse.ArgumentParser)  # its own since 0.3
     for verb in cli.VERBS:
-        parser = parser_class(prog=f"shoal {verb.name}")
+        parser = cli.Parser(prog=f"shoal {verb.name}")
         importlib.import_module(verb.module).add_arguments(parser)
         yield from _with_subcommands(parser)
 
@@ -67,18 +55,6 @@ def flags(parser: argparse.ArgumentParser) -> Words:
         if not isinstance(action, argparse._SubParsersAction):
             choices = dict.fromkeys(map(str, action.choices or ()))
             found |= dict.fromkeys(action.option_strings or [action.dest], choices)
-    return found
-
-
-def abbreviations(parser: argparse.ArgumentParser) -> Words:
-    """Map each accepted beginning of a long flag to the names of the flag that it selects."""
-    actions = parser._option_string_actions
-    found: Words = {}
-    for word in {flag[:end] for flag in actions for end in range(3, len(flag) + 1)}:
-        if word in actions:
-            found[word] = dict.fromkeys(actions[word].option_strings)
-        elif len(matches := parser._get_option_tuples(word)) == 1:
-            found[word] = dict.fromkeys(matches[0][0].option_strings)
     return found
 
 
@@ -107,7 +83,10 @@ def _measures() -> list[str]:
 
 
 def messages() -> Words:
-    """Map protobuf messages to their fields by number, and services to their RPCs."""
+    """Map protobuf messages to their fields by number, and services to their RPCs.
+
+    A reserved number has the value `RESERVED`.
+    """
     found: Words = {}
     for module in pkgutil.iter_modules(proto.__path__, "proto."):
         if not module.name.endswith("_pb2"):
@@ -124,7 +103,12 @@ def messages() -> Words:
 
 
 def _message(message: Any) -> Words:
-    found = {message.full_name: {str(field.number): _field(field) for field in message.fields}}
+    described = DescriptorProto()
+    message.CopyToProto(described)
+    fields: Words = {str(field.number): _field(field) for field in message.fields}
+    for numbers in described.reserved_range:
+        fields |= dict.fromkeys(map(str, range(numbers.start, numbers.end)), RESERVED)
+    found = {message.full_name: fields}
     for inner in message.nested_types:
         found |= _message(inner)
     return found
@@ -146,12 +130,10 @@ def joining() -> Words:
 
 
 def vocabulary() -> Iterator[tuple[str, Words]]:
-    parsers = list(commands())
-    yield "shoal", {parser.prog: flags(parser) for parser in parsers}
-    yield "abbreviations", {parser.prog: abbreviations(parser) for parser in parsers}
+    yield "shoal", {parser.prog: flags(parser) for parser in commands()}
     yield "host.toml", dict.fromkeys(config.HostConfig.__struct_fields__)
-    yield "labels of services", dict.fromkeys(labels.OF_SERVICES)
-    yield "labels of secrets and configs", dict.fromkeys(labels.OF_PAYLOADS)
+    yield "labels of services", dict.fromkeys(shoal_labels.OF_SERVICES)
+    yield "labels of secrets and configs", dict.fromkeys(shoal_labels.OF_PAYLOADS)
     yield "labels shoal.run.", dict.fromkeys(run_options._FLAGS)
     yield "scripts", scripts()
     yield "messages", messages()

@@ -1,0 +1,25 @@
+"""A filled cluster of each release stops all daemons, and starts this version, under load."""
+
+import pytest
+
+from tests.upgrade.filled_cluster import MARKS, added_data, blog, cluster, nothing_lost
+from tests.upgrade.switching import upgrade_directly
+
+__all__ = ["added_data", "blog", "cluster"]
+
+pytestmark = [*MARKS, pytest.mark.release]
+
+_WITH_MESH = ("third", "fourth", "fifth", "sixth", "seventh")
+
+
+@pytest.mark.parametrize(
+    ("release", "network"),
+    [
+        *((name, "plain") for name in ("first", "second", *_WITH_MESH)),
+        *((name, "mesh") for name in _WITH_MESH),
+    ],
+    indirect=["release"],
+)
+def test_direct_upgrade_loses_no_data_and_restarts_no_container(cluster, added_data, blog):
+    with nothing_lost(cluster, blog, added_data):
+        upgrade_directly(cluster)
