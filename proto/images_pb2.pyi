@@ -30,7 +30,7 @@ class FindImageRequest(_message.Message):
     needs_relay: _builtins.bool
     """The node reaches none of the hosts that it was told."""
     takes_tickets: _builtins.bool
-    """COMPAT(peer 0.2): False from 0.2: the hosts are then told to remember what the node may read."""
+    """COMPAT(peer 0.7): Always true. A manager of 0.7 signs no tickets without it."""
     def __init__(
         self,
         *,
@@ -269,15 +269,14 @@ Global___CheckSharingRequest: _TypeAlias = CheckSharingRequest  # noqa: Y015
 
 @_typing.final
 class CheckSharingResponse(_message.Message):
+    """Both are always true."""
+
     DESCRIPTOR: _descriptor.Descriptor
 
     BY_ALL_FIELD_NUMBER: _builtins.int
     MANAGERS_KEEP_GZIP_FIELD_NUMBER: _builtins.int
     by_all: _builtins.bool
     managers_keep_gzip: _builtins.bool
-    """Every manager keeps the blobs of another one's build step as they are.
-    COMPAT(peer 0.5): False from managers before 0.6.
-    """
     def __init__(
         self,
         *,
@@ -324,9 +323,10 @@ class FindNeededResponse(_message.Message):
     KNOWS_TAGS_FIELD_NUMBER: _builtins.int
     OF_CRON_JOBS_FIELD_NUMBER: _builtins.int
     knows_seeds: _builtins.bool
-    """COMPAT(peer 0.2): False from 0.2, which overlooks the images that volumes are seeded from."""
+    """COMPAT(peer 0.7): These two are always true. An agent of 0.7 deletes no uploaded files or pulled
+    images without them.
+    """
     knows_tags: _builtins.bool
-    """COMPAT(peer 0.5): False before 0.6: those overlook the images that a spec names only by a tag."""
     @_builtins.property
     def digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -335,9 +335,7 @@ class FindNeededResponse(_message.Message):
 
     @_builtins.property
     def of_cron_jobs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Those of `digests` that a cron job of an app needs for its next run.
-        COMPAT(peer 0.6): Empty from managers before 0.7.
-        """
+        """Those of `digests` that a cron job of an app needs for its next run."""
 
     def __init__(
         self,

@@ -100,8 +100,7 @@ class ImagesServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CheckSharing(self, request, context):
-        """Whether every host gets images from other hosts. Until then a service must not name an image
-        by a digest that no registry has.
+        """COMPAT(peer 0.7): An agent of 0.7 asks before it shares or compresses an image that it has built.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

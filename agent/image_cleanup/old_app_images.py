@@ -7,13 +7,14 @@ deleted until a manager responds.
 
 import contextlib
 import itertools
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable
 from functools import partial
 
 import structlog
 
 from agent.image_cleanup.removal import ImageRemoval, names_for_services
 from agent.images.image import Image
+from agent.images.other_hosts import ClusterImages
 from agent.images.store import ImageStore
 from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL
 from shoal.model.errors import NotFound
@@ -52,27 +53,27 @@ class OldAppImages:
         before, self._unused = self._unused, set()
         if (cluster := self._store.other_hosts.find_cluster()) is None:
             return
-        unused = await self._unneeded(self._is_built, cluster.needed_digests)
         is_pulled = partial(self._is_pulled, cluster.cluster_id())
-        self._unused = unused | await self._unneeded(is_pulled, cluster.needed_pulls)
+
+        def is_candidate(image: Image) -> bool:
+            return self._is_built(image) or is_pulled(image)
+
+        self._unused = await self._unneeded(cluster, is_candidate)
         for image_id in sorted(self._unused & before):
             with contextlib.suppress(NotFound):  # it was deleted as another image's parent
                 image = self._store.find(image_id)
-                is_candidate = self._is_built(image) or is_pulled(image)
-                if is_candidate and await self._removal.remove_unused(image):
+                if is_candidate(image) and await self._removal.remove_unused(image):
                     _log.info("old image of an app deleted", image=image_id, names=image.names)
 
     async def _unneeded(
-        self,
-        is_candidate: Callable[[Image], bool],
-        find_needed: Callable[[Collection[str]], Awaitable[set[str]]],
+        self, cluster: ClusterImages, is_candidate: Callable[[Image], bool]
     ) -> set[str]:
         names = {
             image.id: names_for_services(image)
             for image in self._store.list()
             if is_candidate(image)
         }
-        needed = await find_needed(set().union(*names.values())) if names else set()
+        needed = await cluster.needed_digests(set().union(*names.values())) if names else set()
         return {image_id for image_id, own in names.items() if own.isdisjoint(needed)}
 
     def _is_built(self, image: Image) -> bool:

@@ -14,10 +14,11 @@ import msgspec
 
 from agent.images.platforms import Platform
 
-# COMPAT(peer 0.3): It matches no step, so versions before 0.4 cannot take the first layer for
-# the whole step.
 PART_OF_STEP = "part"
-"""The `cache_key` of all but the last history entry of a step with several layers."""
+"""The `cache_key` of all but the last history entry of a step with several layers.
+
+It matches no step, so the first layer cannot be taken for the whole step.
+"""
 USER = ""
 """The `owner` of an image that stays until a user removes it."""
 

@@ -74,13 +74,6 @@ class ImageMaker:
             raise InvalidArgument("operating system is not supported", field="platform")
         return platform
 
-    async def compresses(self, draft: Draft) -> bool:
-        """Whether an image's new layers are gzipped."""
-        # COMPAT(peer 0.5): A manager before 0.6 decompresses the steps that it takes from
-        # another one. Its image would get another digest, and a deploy of an unchanged project
-        # would restart tasks.
-        return draft.step is None or await self._store.other_hosts.managers_keep_gzip()
-
     async def make(
         self,
         draft: Draft,
@@ -95,9 +88,8 @@ class ImageMaker:
         if archive is None:
             return await self._add(draft, ())
         limit = self._store.max_archive_bytes
-        compresses = await self.compresses(draft)
         async with self._store.temporary_directory() as work:
-            layer = await write_layer(archive, work / "layer", limit, is_compressed=compresses)
+            layer = await write_layer(archive, work / "layer", limit, is_compressed=True)
             if written is not None:
                 moving = asyncio.to_thread(move_files, written, work / "files")
                 layer = msgspec.structs.replace(layer, files=await uninterrupted(moving))
@@ -128,18 +120,16 @@ class ImageMaker:
 
     async def make_from(self, draft: Draft, layers: Sequence[NewLayer]) -> Image:
         """Create an image with these new layers, lowest first, and add it to the store."""
-        return await self._add(draft, [await self._as_stored(draft, layer) for layer in layers])
+        return await self._add(draft, [await self._as_stored(layer) for layer in layers])
 
-    async def _as_stored(self, draft: Draft, layer: NewLayer) -> NewLayer:
-        """Return the layer as a plain tar, if an image has it so or it may not be a new gzip.
+    async def _as_stored(self, layer: NewLayer) -> NewLayer:
+        """Return the layer as a plain tar, if an image has it so.
 
         So an image that is made again keeps its digest, and its lost blob is replaced.
         """
         if layer.archive is None or layer.blob == layer.diff_id:
             return layer
-        if not self._store.lists_blob(layer.diff_id) and (
-            self._store.lists_blob(layer.blob) or await self.compresses(draft)
-        ):
+        if not self._store.lists_blob(layer.diff_id):
             return layer
         file = layer.archive.with_suffix(".plain")
         await self._store.write_decompressed(read_chunks(layer.archive), file)

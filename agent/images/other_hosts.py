@@ -29,16 +29,11 @@ class ClusterImages(Protocol):
         ...
 
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
-        """Return the digests and image ids used by a service or a retained app version.
+        """Return the digests, image ids and full tags that a service or an app version uses.
 
         Raises:
-            ClusterError: no manager responds, or it lacks the call.
+            ClusterError: no manager responds.
         """
-        # COMPAT(peer 0.2): A manager before 0.3 does not know the call.
-        ...
-
-    async def needed_pulls(self, names: Collection[str]) -> set[str]:
-        """Like `needed_digests`, but also for full references with a tag."""
         ...
 
     async def of_cron_jobs(self, digests: Collection[str]) -> set[str]:
@@ -61,15 +56,6 @@ class ClusterImages(Protocol):
 
     async def peers_with(self, name: str) -> Peers:
         """Return the hosts from which `NAME@DIGEST` can be read."""
-        ...
-
-    async def are_shared(self) -> bool:
-        """Whether all hosts can fetch images from peers."""
-        # COMPAT(peer 0.1): Hosts of 0.1 cannot.
-        ...
-
-    async def managers_keep_gzip(self) -> bool:
-        """Whether every manager that may take this host's build steps keeps their blobs."""
         ...
 
     async def built_steps(self) -> Sequence[BuiltStep]:
@@ -130,16 +116,6 @@ class OtherHosts:
         """Describe the newest image that got this name on another manager's host, if any."""
         cluster = self.find_cluster()
         return await cluster.describe(name) if cluster is not None else None
-
-    async def get_images_from_here(self) -> bool:
-        """Whether every other host can get an image that only this one has."""
-        cluster = self.find_cluster()
-        return cluster is not None and await cluster.are_shared()
-
-    async def managers_keep_gzip(self) -> bool:
-        """Whether every manager that may take this host's build steps keeps their blobs."""
-        cluster = self.find_cluster()
-        return cluster is None or await cluster.managers_keep_gzip()
 
     async def built_steps(self) -> Sequence[BuiltStep]:
         """Return the build caches of the other managers; empty on a worker."""

@@ -87,7 +87,7 @@ async def describe_in_cluster(images: ImageStore, name: str) -> RemoteDescriptor
         image = images.find(name)
         origin = origin_of(image, reference)
         own = _describe(images, image, reference.digest or image.manifest_digest)
-    if origin is Origin.REGISTRY or not await images.other_hosts.get_images_from_here():
+    if origin is Origin.REGISTRY or images.other_hosts.find_cluster() is None:
         return None
     if origin is Origin.LOCAL:
         return own

@@ -1,9 +1,6 @@
 """Sums up the chart file of minutes into a second one, whose slots are hours. Blocking.
 
 A chart adds up the maxima of memory, which can exceed what was used at any one time.
-
-COMPAT(peer 0.3): Hours have their own route, so an agent before 0.4 causes a warning instead of
-a silent gap.
 """
 
 from collections import defaultdict

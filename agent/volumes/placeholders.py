@@ -1,9 +1,7 @@
 """The file that takes the place of a replicated volume's directory. Blocking.
 
-`<volumes>/<name>` is a regular file on each node that has a copy.
-
-COMPAT(peer 0.2): An agent before 0.3 does not list it, so it cannot prune it; and it fails to
-create or mount `<name>/_data` instead of giving a container an empty directory.
+`<volumes>/<name>` is a regular file on each node that has a copy. So mounting
+`<name>/_data` fails, instead of giving a container an empty directory.
 """
 
 from collections.abc import Mapping

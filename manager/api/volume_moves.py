@@ -11,7 +11,6 @@ from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.images.service_pulls import fetch_for_service
 from manager.operations.lookup import find_node
-from manager.state.capabilities import has_capability
 from manager.volumes.moves import moving_services, stopped_hold
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.copy_watch import CopyWatch
@@ -20,7 +19,6 @@ from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_moves import MoveEvent, MovePass, MoveSwap
-from shoal.model.capabilities import Capability, reported_capabilities
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
@@ -51,11 +49,9 @@ class VolumeMoveHandlers:
             await self._fetch_images(stream, request.volume, source, target)
             return stream.response
         # The dashboard lists the leader's copies.
-        leader = self._backend.leader()
-        if leader is not None and _makes_passes(self._memory.node(leader)):
-            relayed = await relay_to_leader(self._backend, call, request, is_stream=True)
-            if relayed is not None:
-                return relayed
+        relayed = await relay_to_leader(self._backend, call, request, is_stream=True)
+        if relayed is not None:
+            return relayed
         stream = await call.stream("application/json")
         try:
             async with (
@@ -81,8 +77,7 @@ class VolumeMoveHandlers:
         services = moving_services(view, volume, source.id)
         for image, service in {image_of(s.spec): s for s in services}.items():
             name, _, digest = image.partition("@")
-            # COMPAT(peer 0.1): Nodes of 0.1 fetch nothing in advance.
-            if not (digest and has_capability(view, target, Capability.IMAGE_SHARING)):
+            if not digest:
                 continue
             try:
                 async with alongside(_name_image(stream, name)):
@@ -115,18 +110,10 @@ class VolumeMoveHandlers:
             swap = MoveSwap(token=request.token, labels=labels)
             await move_passes.swap_copy(agents, target.id, query, swap)
             return MoveEvent(is_done=True)
-        for node in (source, target):
-            # COMPAT(peer 0.6): An older agent only sends and takes archives.
-            if not _makes_passes(node):
-                return MoveEvent(obstacle=f"node {node.name} runs a release before 0.7")
         query.append(("final", str(int(bool(request.hold)))))
         query.append(("size", str(request.size or 0)))
         result = await move_passes.copy_changes(agents, source.id, target.id, query)
         return result if request.hold else replace(result, token="")
-
-
-def _makes_passes(node: Node | None) -> bool:
-    return node is not None and Capability.MOVE_PASSES in (reported_capabilities(node) or ())
 
 
 async def _name_image(stream: Stream, name: str) -> None:

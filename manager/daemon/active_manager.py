@@ -141,7 +141,7 @@ class ActiveManager:
         add_DispatcherServicer_to_server(parts.dispatcher, grpc_server)
         add_CAServicer_to_server(self._certificates, grpc_server)
         add_MembersServicer_to_server(self._admission, grpc_server)
-        images = ImageLocations(parts.image_hosts, identity, parts.clock, parts.barrier.wait)
+        images = ImageLocations(parts.image_hosts, identity, parts.barrier.wait)
         add_ImagesServicer_to_server(images, grpc_server)
         listen_address = self._listen_address()
         port = bind(grpc_server, host_and_port(listen_address, self._config.port), identity)

@@ -20,7 +20,6 @@ from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.dispatcher.assignments.seeded_volumes import is_done_with, volumes_to_ask
 from manager.orchestration.tasks.global_nodes import constraints_of, excluded_by_platform
-from manager.state.capabilities import has_capability, nodes_without_image_sharing
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.serving import is_deployed_app
 from manager.state.view import View
@@ -42,7 +41,6 @@ from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.built_steps import BuiltStep
-from shoal.model.capabilities import Capability
 from shoal.model.defaults import image_content, image_of, is_periodic
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.addresses import host_and_port
@@ -69,26 +67,6 @@ NOBODY = NodeID("")
 T = TypeVar("T")
 
 
-class Reader(msgspec.Struct, frozen=True):
-    """A node that wants to pull an image. Without ticket support, source nodes allowlist it."""
-
-    node: NodeID = NOBODY
-    has_tickets: bool = False
-
-    def query(self) -> dict[str, str | int]:
-        return {"node": self.node, "ticket": int(self.has_tickets)}
-
-
-_NO_READER = Reader()
-
-
-class Relay(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
-    """A manager node that relays image pulls; the caller fills in `address`."""
-
-    takes_tickets: bool = False
-    address: str = ""
-
-
 class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     """A node's copy of an image.
 
@@ -103,8 +81,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
     digest: str
     tagged_at: str = ""
     made_here: bool = False
-    # COMPAT(peer 0.2): None from 0.2, which ignores tickets.
-    now: Instant | None = None
+    now: Instant
     node: NodeID = NOBODY
     address: str = ""
 
@@ -129,27 +106,9 @@ class ImageHosts:
     def managers(self) -> list[Node]:
         return [n for n in self._view.manager_nodes() if n.spec.role == NodeRole.MANAGER.value]
 
-    def share_images(self) -> bool:
-        """Whether every live node supports pulling images from other nodes."""
-        return not nodes_without_image_sharing(self._view)
-
-    def managers_keep_gzip(self) -> bool:
-        """Whether no manager decompresses the build steps that it takes from another one."""
-        return all(
-            # COMPAT(peer 0.5): Managers before 0.6 decompress them.
-            has_capability(self._view, n, Capability.GZIP_STEPS)
-            for n in self.managers()
-        )
-
     def keepers(self) -> list[Node]:
         """Return nodes that can store image copies: managers, then workers if needed."""
-        able = [
-            n
-            for n in self._view.nodes()
-            if counts_as_ready(self._view, n)
-            # COMPAT(peer 0.1): Nodes of 0.1 store no copies.
-            and has_capability(self._view, n, Capability.IMAGE_SHARING)
-        ]
+        able = [n for n in self._view.nodes() if counts_as_ready(self._view, n)]
         managers = [node for node in able if not _is_worker(node)]
         if len(managers) >= COPIES:
             return managers
@@ -173,18 +132,15 @@ class ImageHosts:
         }
         return list(found.values())[:_WORKERS]
 
-    async def find_relay(self, reader: Reader, holders: Sequence[Copy]) -> Relay | None:
-        """Return a manager that can relay a pull from `holders` to `reader`, if any."""
-        addresses = [holder.address for holder in holders]
-        query = urlencode({**reader.query(), "holder": addresses}, doseq=True)
-        useless = {reader.node, *(holder.node for holder in holders)}
+    async def find_relay(self, reader: NodeID, holders: Sequence[Copy]) -> str:
+        """Return the address of a manager that can relay a pull from `holders`, or ""."""
+        useless = {reader, *(holder.node for holder in holders)}
         hosts = [node for node in self.managers() if node.id not in useless]
         # Each reader gets a different order, to spread the traffic across managers.
-        for host in sorted(hosts, key=lambda each: crc32(f"{each.id}{reader.node}".encode())):
-            relay = await self._get(host, f"{IMAGE_ALLOW_RELAY.path()}?{query}", Relay)
-            if relay is not None:
-                return msgspec.structs.replace(relay, address=self._address_of(host))
-        return None
+        for host in sorted(hosts, key=lambda each: crc32(f"{each.id}{reader}".encode())):
+            if await self._get(host, IMAGE_ALLOW_RELAY.path(), dict[str, object]) is not None:
+                return self._address_of(host)
+        return ""
 
     def waiting_for(self, digest: str) -> list[NodeID]:
         """Return the nodes whose tasks wait for an image, in a stable order.
@@ -202,12 +158,10 @@ class ImageHosts:
                 since[found] = min(task.created_at, since.get(found, task.created_at))
         return sorted(since, key=lambda node: (since[node], node))
 
-    async def ask_waiting(
-        self, host: NodeID, reference: Reference, reader: Reader
-    ) -> Copy | None:
+    async def ask_waiting(self, host: NodeID, reference: Reference) -> Copy | None:
         """Query a node that is pulling an image, or is about to, as a pull source."""
         node = self._view.node(host)
-        return await self._ask(node, reference, reader, soon=True) if node is not None else None
+        return await self._ask(node, reference, soon=True) if node is not None else None
 
     def services_with(self, digest: str) -> list[str]:
         """Return the names of the services that need an image, now or after a rollback.
@@ -306,12 +260,10 @@ class ImageHosts:
         return [spec for spec in specs if spec is not None]
 
     async def ask(
-        self, hosts: Iterable[Node], reference: Reference, reader: Reader = _NO_READER
+        self, hosts: Iterable[Node], reference: Reference, reader: NodeID = NOBODY
     ) -> list[Copy]:
         """Query nodes for their copies of an image, skipping the requesting node."""
-        asked = await run_all(
-            self._ask(host, reference, reader) for host in hosts if host.id != reader.node
-        )
+        asked = await run_all(self._ask(host, reference) for host in hosts if host.id != reader)
         found = [copy for copy in asked if copy is not None]
         for copy in found:
             self._remember(copy)
@@ -406,10 +358,10 @@ class ImageHosts:
         return [node for node_id in ids if (node := self._view.node(node_id)) is not None]
 
     async def _ask(
-        self, host: Node, reference: Reference, reader: Reader, *, soon: bool = False
+        self, host: Node, reference: Reference, *, soon: bool = False
     ) -> Copy | None:
         """Query one node; None if it does not have the image."""
-        query = urlencode({**reader.query(), "image": reference.full, "soon": int(soon)})
+        query = urlencode({"image": reference.full, "soon": int(soon)})
         copy = await self._get(host, f"{IMAGE_ALLOW.path()}?{query}", Copy)
         if copy is None:
             return None
@@ -422,7 +374,6 @@ class ImageHosts:
         try:
             async with awake_timeout(_ANSWER_SECONDS):
                 status, body = await agent_http.get(self._agents, host.id, target)
-            # COMPAT(peer 0.1): Agents of 0.1 end up here too.
             if status != _OK:
                 _log.debug("image not found on node", node=host.id, reason=body.decode())
                 return None
@@ -458,8 +409,6 @@ def cron_image_nodes(view: View, spec: ServiceSpec) -> list[Node]:
             for node in view.nodes()
             if counts_as_ready(view, node) and node.id not in excluded
             if first_unmet(constraints, node) is None
-            # COMPAT(peer 0.1): Nodes of 0.1 store no copies.
-            if has_capability(view, node, Capability.IMAGE_SHARING)
         ),
         key=lambda node: (_is_worker(node), node.created_at, node.id),
     )

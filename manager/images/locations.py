@@ -16,9 +16,9 @@ from typing import Any
 from msgspec.structs import asdict
 from typing_extensions import override
 
-from manager.images.hosts import COPIES, Copy, ImageHosts, Reader
+from manager.images.hosts import COPIES, NOBODY, Copy, ImageHosts
 from proto import images_pb2, images_pb2_grpc
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import monotonic
 from shoal.common.cluster.rpc import EVERY_ROLE, MANAGERS, Access
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.image_tickets import Ticket, sign
@@ -60,12 +60,10 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         self,
         hosts: ImageHosts,
         current: CurrentIdentity,
-        clock: Clock,
         catch_up: Callable[[], Awaitable[object]],
     ) -> None:
         self._catch_up = catch_up
         self._current = current
-        self._clock = clock
         self._hosts = hosts
         self._lookups: dict[str, _Lookup] = {}
 
@@ -73,11 +71,10 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
     async def Find(
         self, request: images_pb2.FindImageRequest, context: Any
     ) -> images_pb2.FindImageResponse:
-        reader = Reader(peer_of_call(context).node_id, request.takes_tickets)
-        return await self.find(request, reader)
+        return await self.find(request, peer_of_call(context).node_id)
 
     async def find(
-        self, request: images_pb2.FindImageRequest, reader: Reader
+        self, request: images_pb2.FindImageRequest, reader: NodeID
     ) -> images_pb2.FindImageResponse:
         """Return the nodes that have an image, with tickets that authorize the pull.
 
@@ -96,55 +93,48 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             if silent := " and ".join(self._hosts.silent_since(began)):
                 raise FailedPrecondition(f"{silent} may have the image, and did not respond")
             raise NotFound(self._hosts.why_missing(reference))
-        relay = await self._hosts.find_relay(reader, sources) if request.needs_relay else None
-        # COMPAT(peer 0.2): A relay of 0.2 takes no tickets.
-        if relay is not None and reader.has_tickets and not relay.takes_tickets:
-            # the relay would not forward tickets
-            return await self.find(request, Reader(reader.node))
+        relay = await self._hosts.find_relay(reader, sources) if request.needs_relay else ""
         return images_pb2.FindImageResponse(
             digest=digest,
             addresses=[source.address for source in sources],
             made_here=bool(copies) and all(copy.made_here for copy in copies),
-            relay=relay.address if relay is not None else "",
+            relay=relay,
             are_complete=len(sources) == len(copies),
             tickets={
-                source.address: self._ticket(reader.node, digest, source)
-                for source in sources
-                if reader.has_tickets
+                source.address: self._ticket(reader, digest, source) for source in sources
             },
         )
 
     async def _shared_copies(
-        self, reference: Reference, reader: Reader
+        self, reference: Reference, reader: NodeID
     ) -> tuple[list[Copy], float]:
         """Return the copies on other nodes, and when the query for them began."""
         if (lookup := self._lookup_for(reference, reader)) is not None:
             async with lookup.lock:
                 if lookup.copies is None:
-                    lookup.copies = await self._copies(reference, Reader(has_tickets=True))
-            if all(copy.now for copy in lookup.copies):  # or a holder ignores tickets
-                return [c for c in lookup.copies if c.node != reader.node], lookup.began
+                    lookup.copies = await self._copies(reference, NOBODY)
+            return [c for c in lookup.copies if c.node != reader], lookup.began
         began = monotonic()
         return await self._copies(reference, reader), began
 
-    def _lookup_for(self, reference: Reference, reader: Reader) -> _Lookup | None:
+    def _lookup_for(self, reference: Reference, reader: NodeID) -> _Lookup | None:
         """Return the query that a waiting node shares. If it asks again, it gets a new one."""
-        if not reference.digest or not reader.has_tickets:
+        if not reference.digest:
             return None
         oldest = monotonic() - SHARED_SECONDS
         self._lookups = {
             k: lookup for k, lookup in self._lookups.items() if lookup.began > oldest
         }
         lookup = self._lookups.get(reference.full)
-        if lookup is None or reader.node not in lookup.readers:
+        if lookup is None or reader not in lookup.readers:
             waiting = self._hosts.waiting_for(reference.digest)
-            if reader.node not in waiting:
+            if reader not in waiting:
                 return None
             lookup = self._lookups[reference.full] = _Lookup(waiting)
-        lookup.readers.remove(reader.node)
+        lookup.readers.remove(reader)
         return lookup
 
-    async def _copies(self, reference: Reference, reader: Reader) -> list[Copy]:
+    async def _copies(self, reference: Reference, reader: NodeID) -> list[Copy]:
         """Query the managers and a few workers; more workers only if copies are scarce."""
         workers = self._hosts.workers_with(reference.digest) if reference.digest else []
         first = [*self._hosts.managers(), *workers[:COPIES]]
@@ -170,21 +160,21 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             manifest=manifest,
             holder=copy.node,
             address=copy.address,
-            issued=copy.now or self._clock.now(),
+            issued=copy.now,
         )
         return sign(ticket, self._current.get())
 
     async def _in_order(
-        self, reference: Reference, reader: Reader, copies: list[Copy]
+        self, reference: Reference, reader: NodeID, copies: list[Copy]
     ) -> list[Copy]:
         """Return the sources that the reader should try, best first."""
         having = [copy.node for copy in copies]
         waiting = self._hosts.waiting_for(reference.digest) if reference.digest else []
         lacking = [node for node in waiting if node not in having]
-        source = source_in_line(reader.node, having, lacking)
+        source = source_in_line(reader, having, lacking)
         if source is None or source in having:
             return sorted(copies, key=lambda each: each.node != source)
-        ahead = await self._hosts.ask_waiting(source, reference, reader)
+        ahead = await self._hosts.ask_waiting(source, reference)
         return [ahead, *copies] if ahead is not None else copies
 
     @override
@@ -211,19 +201,18 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         return images_pb2.FindNeededResponse(
             digests=needed,
             seeded=await self._hosts.seeded(needed),
+            of_cron_jobs=self._hosts.of_cron_jobs(needed),
+            # COMPAT(peer 0.7): Without these, an agent of 0.7 deletes no uploads or pulls.
             knows_seeds=True,
             knows_tags=True,
-            of_cron_jobs=self._hosts.of_cron_jobs(needed),
         )
 
     @override
     async def CheckSharing(
         self, request: images_pb2.CheckSharingRequest, context: Any
     ) -> images_pb2.CheckSharingResponse:
-        return images_pb2.CheckSharingResponse(
-            by_all=self._hosts.share_images(),
-            managers_keep_gzip=self._hosts.managers_keep_gzip(),
-        )
+        # COMPAT(peer 0.7): Only agents of 0.7 call this.
+        return images_pb2.CheckSharingResponse(by_all=True, managers_keep_gzip=True)
 
     @override
     async def ListBuiltSteps(

@@ -12,13 +12,11 @@ from manager.agents.connector import AgentConnector
 from manager.images.copies import copy_image
 from manager.images.hosts import ImageHosts
 from manager.orchestration.controller_runner import Jobs
-from manager.state.capabilities import has_capability
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.files.project_binds import is_data_image
 from shoal.model.apps.service_images import image_names
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Event
 from shoal.model.defaults import update_rule
 from shoal.model.formats.image_reference import parse_reference
@@ -100,11 +98,4 @@ class ImagePrefetch:
             and name not in image_names(task.service_spec)
         )
         nodes = (self._view.node(node_id) for node_id in node_ids if node_id is not None)
-        return [
-            n
-            for n in nodes
-            if n
-            and counts_as_ready(self._view, n)
-            # COMPAT(peer 0.1): Nodes of 0.1 fetch nothing in advance.
-            and has_capability(self._view, n, Capability.IMAGE_SHARING)
-        ]
+        return [n for n in nodes if n and counts_as_ready(self._view, n)]

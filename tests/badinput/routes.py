@@ -351,8 +351,7 @@ _OF_AGENT = _VOLUME_ROUTES | {
     shoal_routes.TAG_VERSIONS: Example(
         given={"repository": "127.0.0.1:1/nosuch"}, skip=("repository",)
     ),
-    shoal_routes.IMAGE_ALLOW: Example(given={"node": "a", "image": "nosuch"}),
-    shoal_routes.IMAGE_ALLOW_RELAY: Example(given={"node": "a"}, query=("node", "holder")),
+    shoal_routes.IMAGE_ALLOW: Example(given={"image": "nosuch"}),
 }
 
 CLUSTER = tuple(_entries(MANAGER_HANDLERS, _OF_MANAGER))

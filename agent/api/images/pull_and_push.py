@@ -112,9 +112,8 @@ class RegistryHandlers:
         """Describe an image, with the digest that `docker service create` will pin.
 
         An image built on a manager takes precedence over a registry's image of that name,
-        unless `registry` is set, or some nodes cannot get images from other nodes.
+        unless `registry` is set.
         """
-        # COMPAT(peer 0.1): Nodes of 0.1 query only registries.
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         name = call.parts["name"]
         remote = None if call.flag("registry") else await describe_in_cluster(self._store, name)

@@ -58,8 +58,8 @@ class ImageSharingHandlers:
     async def allow(self, call: Call) -> web.StreamResponse:
         """Prepare to share an image: return its digest and this host's current time.
 
-        The manager needs the time to sign a ticket. Without `ticket`, this host grants `node`
-        access itself. With `soon`, the image may not be pulled yet.
+        The manager needs the time to sign a ticket. With `soon`, the image may not be
+        pulled yet.
         """
         name = call.text("image")
         try:
@@ -68,8 +68,6 @@ class ImageSharingHandlers:
             if not call.flag("soon"):
                 raise
             digest, details = required_digest(name), {}
-        if call.text("node") and not call.flag("ticket"):
-            self._access.granted_manifests.add(call.text("node"), digest)
         now = self._access.clock.now().isoformat()
         return call.json({"Digest": digest, "Now": now, **details})
 
@@ -85,10 +83,8 @@ class ImageSharingHandlers:
 
     @handles(shoal_routes.IMAGE_ALLOW_RELAY)
     async def allow_relay(self, call: Call) -> web.StreamResponse:
-        """Agree to relay images for a node; grant it access if it has no `ticket`."""
-        if not call.flag("ticket"):
-            for holder in call.request.query.getall("holder", ()):
-                self._access.granted_relays.add(call.text("node"), holder)
+        """Confirm that this host responds, and relays images for nodes with a ticket."""
+        # COMPAT(peer 0.7): A manager of 0.7 signs no tickets for a relay without this field.
         return call.json({"TakesTickets": True})
 
     @handles(shoal_routes.IMAGE_LAYERS)

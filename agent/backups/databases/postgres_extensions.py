@@ -6,8 +6,6 @@ that an event trigger has added to an extension, as in Supabase, but does not cr
 
 So a dump begins with one line of JSON for each extension of each database. To `psql`, these
 lines are comments.
-
-COMPAT(peer 0.5): Versions before 0.6 take them for comments too.
 """
 
 # A function counts as added if it lies outside of the extension's schemas.

@@ -80,7 +80,6 @@ class CopyLayers:
             return {_recipe(layer): layer for layer in layers if layer}
 
         planned = await uninterrupted(asyncio.to_thread(plan))
-        compresses = await self._maker.compresses(draft)
         async with (
             self._images.layers_of_recipes(planned if self._reuses else ()) as stored,
             self._images.temporary_directory() as work,
@@ -88,11 +87,10 @@ class CopyLayers:
             layers = {
                 key: NewLayer(diff_id=diff_id, blob=blob)
                 for key, (diff_id, blob) in stored.items()
-                if compresses or blob == diff_id
             }
             missing = {key: members for key, members in planned.items() if key not in layers}
             if missing:
-                layers |= await _write_layers(work, copy, missing, compresses=compresses)
+                layers |= await _write_layers(work, copy, missing)
             return await self._maker.make_from(draft, [layers[key] for key in planned])
 
 
@@ -108,19 +106,18 @@ def _recipe(members: Sequence[Member]) -> str:
 
 
 async def _write_layers(
-    work: Path, copy: Copy, layers: dict[str, Sequence[Member]], *, compresses: bool
+    work: Path, copy: Copy, layers: dict[str, Sequence[Member]]
 ) -> dict[str, NewLayer]:
     """Write the archive and the files of each layer, which are named by their recipes."""
     files = await asyncio.to_thread(
         lambda: {key: _files_of(work / key, members) for key, members in layers.items()}
     )
-    suffix = copy_program.GZIP_SUFFIX if compresses else ".tar"
-    jobs = [(key if files[key] else "", key + suffix, layers[key]) for key in layers]
+    jobs = [(key if files[key] else "", f"{key}.tgz", layers[key]) for key in layers]
     return {
         key: NewLayer(
             diff_id=diff_id,
             blob=blob,
-            archive=work / (key + suffix),
+            archive=work / f"{key}.tgz",
             files=files[key],
             recipe=key,
         )

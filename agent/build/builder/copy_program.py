@@ -28,8 +28,6 @@ from agent.disk.confinement import confine
 from agent.disk.layer_writer import LayerWriter
 from agent.disk.tar_headers import plain_file_header
 
-GZIP_SUFFIX: Final = ".tgz"
-"""An archive whose name ends like this is compressed."""
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -89,7 +87,7 @@ class Archive:
 
     def __init__(self, path: str) -> None:
         self._file = _create(path, 0o600)
-        self._writer = LayerWriter(self._file, is_compressed=path.endswith(GZIP_SUFFIX))
+        self._writer = LayerWriter(self._file, is_compressed=True)
         self.write = self._writer.write
 
     def add_header(self, member: Member) -> None:

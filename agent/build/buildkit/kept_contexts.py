@@ -36,9 +36,8 @@ _MAX_AGE = timedelta(days=2)
 class _Listing(msgspec.Struct, frozen=True, array_like=True):
     """The file listing of a cached build context.
 
-    COMPAT(stored 0.3): Versions up to 0.3 keep no digests. They store a map under the same
-    name, so each of them and this version replaces a copy that the other has changed.
-    COMPAT(peer 0.3): After a downgrade, such a version replaces this listing.
+    COMPAT(stored 0.3): Versions up to 0.3 stored a map without digests under the same name.
+    Such a copy is replaced.
 
     Attributes:
         boot: the boot ID. Files are not synced to disk, so they are valid only until a reboot.

@@ -25,7 +25,6 @@ from agent.images.project_files import unpacked_files
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
 from proto import images_pb2, images_pb2_grpc
-from shoal.common.clock import monotonic
 from shoal.common.cluster.rpc import UnaryMethod
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
@@ -39,7 +38,6 @@ from shoal.model.errors import (
     NotFound,
     PermissionDenied,
     Unavailable,
-    Unimplemented,
 )
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -48,9 +46,6 @@ _log = structlog.get_logger(__name__)
 
 _STEPS_SECONDS = 6.0
 """Timeout for listing cached build steps; exceeds a manager's timeout for one node."""
-_GZIP_CHECK_SECONDS = 2.0
-_GZIP_ANSWER_SECONDS = 30.0
-"""How long the managers' answer counts, so that a build does not ask for each step."""
 
 LOOKUPS, LOOKUP_PAUSE_SECONDS = 4, 1.0
 """How often a pull looks for an image while a node that may have it does not respond."""
@@ -131,8 +126,6 @@ class NodeImages:
         self._manager_ids = manager_ids
         self._reachable = ReachableHosts()
         self._shared_pulls = _SharedPulls()
-        self._keep_gzip = False  # plain layers are always safe
-        self._gzip_checked_until = 0.0
         self._context = lru_cache(maxsize=1)(_context_for_any_node)
 
     async def check(self, text: str) -> None:
@@ -258,24 +251,13 @@ class NodeImages:
     async def last_copies(self, digests: Collection[str]) -> LastCopies:
         """Return, by digest, the services that need this node's last copy of an image."""
         request = images_pb2.FindLastCopiesRequest(digests=digests)
-        try:
-            reply = await self._ask(lambda stub: stub.FindLastCopies, request)
-        except (PermissionDenied, Unimplemented) as error:
-            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
-            _log.info("cannot query managers for last copies", reason=str(error))
-            return {}
+        reply = await self._ask(lambda stub: stub.FindLastCopies, request)
         return {copy.digest: tuple(copy.services) for copy in reply.copies}
 
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
-        """Return the digests among these that the cluster still needs."""
+        """Return those digests, image ids and full tags that the cluster still needs."""
         request = images_pb2.FindNeededRequest(digests=digests)
         return set((await self._ask(lambda stub: stub.FindNeeded, request)).digests)
-
-    async def needed_pulls(self, names: Collection[str]) -> set[str]:
-        request = images_pb2.FindNeededRequest(digests=names)
-        reply = await self._ask(lambda stub: stub.FindNeeded, request)
-        # COMPAT(peer 0.5): A manager before 0.6 overlooks tags, so all count as needed.
-        return set(reply.digests if reply.knows_tags else names)
 
     async def of_cron_jobs(self, digests: Collection[str]) -> set[str]:
         request = images_pb2.FindNeededRequest(digests=digests)
@@ -291,9 +273,6 @@ class NodeImages:
     async def named_uploads(self, digests: Collection[str]) -> dict[str, bool]:
         request = images_pb2.FindNeededRequest(digests=digests)
         reply = await self._ask(lambda stub: stub.FindNeeded, request)
-        # COMPAT(peer 0.2): A manager of 0.2 overlooks the images that volumes are seeded from.
-        if not reply.knows_seeds:
-            raise Unimplemented("the manager's version does not support uploaded files")
         return {digest: digest not in reply.seeded for digest in reply.digests}
 
     async def is_elsewhere(self, digest: str) -> bool:
@@ -303,33 +282,6 @@ class NodeImages:
         except ClusterError as error:
             _log.debug("image on no other host", digest=digest, reason=str(error))
             return False
-
-    async def are_shared(self) -> bool:
-        """Whether all nodes support sharing images; True if no manager is reachable."""
-        request = images_pb2.CheckSharingRequest()
-        try:
-            return (await self._ask(lambda stub: stub.CheckSharing, request)).by_all
-        except Unavailable:  # the client cannot change a service now either
-            return True
-        except ClusterError as error:
-            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
-            _log.info("cannot query managers for image sharing support", reason=str(error))
-            return False
-
-    async def managers_keep_gzip(self) -> bool:
-        """Whether other managers keep a step's blobs; if none responds, the last answer."""
-        if self._current.get().role is not Role.MANAGER or len(self._manager_ids()) == 1:
-            return True
-        if monotonic() >= self._gzip_checked_until:
-            try:
-                async with asyncio.timeout(_GZIP_CHECK_SECONDS):
-                    request = images_pb2.CheckSharingRequest()
-                    reply = await self._ask(lambda stub: stub.CheckSharing, request)
-                self._keep_gzip = reply.managers_keep_gzip
-            except (ClusterError, TimeoutError) as error:
-                _log.info("cannot query managers for gzip support", reason=str(error))
-            self._gzip_checked_until = monotonic() + _GZIP_ANSWER_SECONDS
-        return self._keep_gzip
 
     async def built_steps(self) -> Sequence[BuiltStep]:
         """List the build steps cached on other managers; empty on a worker."""
@@ -361,7 +313,7 @@ class NodeImages:
                     lambda to: images_pb2_grpc.ImagesStub(to).ListBuiltSteps,
                     images_pb2.ListBuiltStepsRequest(),
                 )
-            except ClusterError as error:  # the other managers may run a newer version
+            except ClusterError as error:  # this manager may just have been demoted
                 _log.info(
                     "cannot query a manager for build caches", at=address, reason=str(error)
                 )
@@ -379,6 +331,7 @@ class NodeImages:
     async def _find(
         self, name: str, *, needs_relay: bool = False
     ) -> images_pb2.FindImageResponse:
+        # COMPAT(peer 0.7): A manager of 0.7 signs no tickets without `takes_tickets`.
         request = images_pb2.FindImageRequest(
             image=name, needs_relay=needs_relay, takes_tickets=True
         )
@@ -406,7 +359,6 @@ class NodeImages:
         except FailedPrecondition as error:
             return _Holders(hint=f"; {error}", is_incomplete=True)
         except ClusterError as error:
-            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
             _log.info(
                 "cannot query managers for image locations", image=name, reason=str(error)
             )
@@ -435,7 +387,6 @@ class NodeImages:
         try:
             sources = (await self._ask(lambda stub: stub.FindLayers, request)).sources
         except ClusterError as error:
-            # COMPAT(peer 0.1): A manager of 0.1 does not know the call.
             _log.info("cannot query managers for layer locations", reason=str(error))
             return {}
         reachable = await self._reachable.among(sorted({source.address for source in sources}))

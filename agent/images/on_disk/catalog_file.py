@@ -39,8 +39,8 @@ class CatalogFile:
     Blobs do not tell their names, so only the copy can bring those back. It begins with its
     digest.
 
-    COMPAT(peer 0.4): Versions before 0.5 write `catalog.json` too, so that file cannot have
-    one.
+    COMPAT(stored 0.4): Versions before 0.5 wrote only `catalog.json`, so the copy may be
+    missing or out of date.
     """
 
     def __init__(self, path: Path, files: StateFiles) -> None:

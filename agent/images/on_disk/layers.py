@@ -74,8 +74,6 @@ class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
     size: int
     members: int
     diff_id: str
-    # COMPAT(peer 0.1): Unused, but 0.1 needs the field in `<hex>.json`.
-    blob: str = ""
     replaced: int = 0
     tree: str = ""
 

@@ -22,7 +22,6 @@ from shoal.model.api.routes import shoal_routes
 from shoal.model.api.schedule_changes import ChangedSchedule, ScheduleChange
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.backups.volume_backups import VolumeSchedule
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.cluster_backups import MANUAL, Credentials, ScheduleRequest
 
@@ -85,8 +84,6 @@ class BackupHandlers:
         change = await call.body(ScheduleChange)
         changes = await self._changes(call)
         changes.request_for(change)  # refuses a bad request
-        if (limit := change.verify_limit) is not None:
-            await self._require_new_managers(Capability.VERIFY_LIMIT)
         if (relayed := await self._relay(call, change)) is not None:
             return relayed
         async with self._changing:
@@ -100,7 +97,7 @@ class BackupHandlers:
                 )
             else:
                 await changes.set(request)
-            if limit is not None:
+            if (limit := change.verify_limit) is not None:
                 await self._write(
                     lambda: schedule.limit_checks(self._memory, limit, self._now())
                 )
@@ -130,12 +127,6 @@ class BackupHandlers:
             self._backups.open_volumes,
             self._backups.times_at,
         )
-
-    async def _require_new_managers(self, needed: Capability) -> None:
-        await import_in_thread("manager.apps.plan.node_versions")
-        from manager.apps.plan.node_versions import require_new_managers
-
-        await require_new_managers(self._memory, self._backend.ask_agent, needed)
 
     async def _relay(self, call: Call, body: Struct | None) -> web.StreamResponse | None:
         return await relay_to_leader(self._backend, call, body)

@@ -1,7 +1,5 @@
 """Lists the copies of data that run now. Only the leader's memory has them."""
 
-from contextlib import suppress
-
 import msgspec
 from aiohttp import web
 
@@ -11,7 +9,6 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
-from shoal.model.errors import NotFound
 from shoal.model.volumes.copy_progress import RunningCopy
 
 
@@ -24,9 +21,7 @@ class CopyHandlers:
     @handles(shoal_routes.RUNNING_COPIES)
     async def running(self, call: Call) -> web.StreamResponse:
         copies = self._backend.copies.all()
-        # COMPAT(peer 0.6): A leader before 0.7 measures no progress.
-        with suppress(NotFound):
-            if (answer := await read_from_leader(self._backend, call)) is not None:
-                copies = msgspec.json.decode(answer, type=list[RunningCopy])
+        if (answer := await read_from_leader(self._backend, call)) is not None:
+            copies = msgspec.json.decode(answer, type=list[RunningCopy])
         app = call.text("app")
         return call.json([c for c in copies if app in ("", c.app) and caller_sees(c.app)])

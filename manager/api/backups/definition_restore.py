@@ -10,7 +10,6 @@ from manager.api.backend import Backend
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.commands.deployer import Deployer
-from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup.definitions.restore import DefinitionRestore, volume_request
 from manager.backup.images.nodes import NodeImages
 from manager.backup.settings.schedule import check_destination
@@ -23,7 +22,6 @@ from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.routes import shoal_routes
-from shoal.model.capabilities import Capability
 from shoal.model.errors import ErrorCode, PermissionDenied
 from shoal.model.volumes.copy_progress import CopyKind
 
@@ -34,9 +32,8 @@ class DefinitionRestoreHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._operations = operations = backend.operations
-        self._ask = backend.ask_agent
         self._storages = storages_of(backend)
-        self.deployer = Deployer(operations, backend.clock, self._ask)
+        self.deployer = Deployer(operations, backend.clock, backend.ask_agent)
         self.nodes: NodeImages = ImageTransfer(backend.image_hosts, backend.agents)
 
     @handles(shoal_routes.DEFINITION_RESTORE_PLAN)
@@ -76,9 +73,6 @@ class DefinitionRestoreHandlers:
         if request.source is not None:
             check_destination(request.source.destination, request.source.credentials)
         await backend.read(call)
-        leader = backend.leader()
-        if leader and leader != operations.me and (node := operations.memory.node(leader)):
-            await require_new_nodes(self._ask, (node,), Capability.APP_DEFINITIONS)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
             return relayed
         nodes = self.nodes, NodeVolumes(backend.agents)

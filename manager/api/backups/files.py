@@ -10,7 +10,6 @@ import structlog
 from aiohttp import web
 
 from manager.api.backend import Backend
-from manager.api.backups.leader_check import check_leader
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_download
 from manager.backup.browsing import choice
@@ -27,7 +26,6 @@ from shoal.model.api.backup_files import ORIGIN, BackupListing, BackupOrigin
 from shoal.model.api.routes import shoal_routes
 from shoal.model.backups.backup_path import BackupPath
 from shoal.model.backups.volume_backups import DUMP
-from shoal.model.capabilities import Capability
 from shoal.model.errors import (
     ClusterError,
     FailedPrecondition,
@@ -77,7 +75,6 @@ class BackupFileHandlers:
 
     async def _relay(self, call: Call) -> web.StreamResponse | None:
         await self._backend.read(call)
-        await check_leader(self._backend, Capability.BACKUP_FILES)
         return await relay_download(self._backend, call)
 
     @asynccontextmanager

@@ -7,7 +7,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.api.backups.leader_check import check_leader
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import restore_tests, take_over
@@ -21,7 +20,6 @@ from manager.backup.volumes import selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
-from manager.state.capabilities import has_capability
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
@@ -34,7 +32,6 @@ from shoal.model.api.volume_backups import (
     VolumeSelection,
 )
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
 
@@ -53,15 +50,8 @@ class VolumeBackupHandlers:
     async def status(self, call: Call) -> web.StreamResponse:
         await self._backend.read_status(call)
         view, now, app = self._memory, self._now(), call.parts.get("app", "")
-        definitions = definition_statuses(view, now, app) if self._stores_definitions() else ()
+        definitions = definition_statuses(view, now, app)
         return call.json(replace(backup_status(view, now, app), definitions=tuple(definitions)))
-
-    def _stores_definitions(self) -> bool:
-        """Whether the leader does."""
-        # COMPAT(peer 0.3): A client would wait forever for a leader before 0.4.
-        leader = self._backend.leader()
-        node = self._memory.node(leader) if leader and leader != self._operations.me else None
-        return node is None or has_capability(self._memory, node, Capability.APP_DEFINITIONS)
 
     @handles(shoal_routes.VOLUME_BACKUPS_SELECT)
     async def select(self, call: Call) -> web.StreamResponse:
@@ -87,15 +77,13 @@ class VolumeBackupHandlers:
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
         take_over.check_not_paused(self._memory)
-        await check_leader(self._backend, Capability.VOLUME_BACKUPS)
-        with_definition = request.with_definition and self._stores_definitions()
 
         def decide() -> Group:
-            also = requesting(self._memory, app, self._now()) if with_definition else ()
+            also = requesting(self._memory, app, self._now()) if request.with_definition else ()
             return selection.request_backup(self._memory, app, request, self._now(), also)
 
         await self._write(decide)
-        if with_definition:
+        if request.with_definition:
             await self._operations.writer.record("app", "backup", app, "definition")
         return await self.status(call)
 
@@ -105,7 +93,6 @@ class VolumeBackupHandlers:
         request = await call.body(RestoreTestRequest)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
-        await check_leader(self._backend, Capability.RESTORE_TESTS)
         await self._write(
             lambda: restore_tests.request_tests(self._memory, app, request, self._now())
         )
@@ -170,8 +157,6 @@ class VolumeBackupHandlers:
             check_destination(request.source.destination, request.source.credentials)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, call.parts["app"])
-        if request.delete_first:
-            await check_leader(self._backend, Capability.DELETE_FIRST)
 
     async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
         saved = await self._storages.saved(request.from_app or app, request.source)
@@ -238,7 +223,6 @@ class VolumeBackupHandlers:
     async def _relay(
         self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
     ) -> web.StreamResponse | None:
-        await check_leader(self._backend, Capability.VOLUME_BACKUPS)
         return await relay_to_leader(self._backend, call, body)
 
     async def _write(self, decide: Callable[[], Group]) -> None:

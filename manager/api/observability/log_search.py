@@ -23,7 +23,6 @@ from manager.api.observability.selection import (
     selected_services,
 )
 from manager.operations.lookup import find_task
-from manager.state.capabilities import has_capability
 from manager.state.view import View
 from shoal.common.aio.concurrent import alongside, first_error
 from shoal.common.engine_http.call import Call
@@ -36,7 +35,6 @@ from shoal.common.engine_http.timestamps import (
 from shoal.model.api.missing_answers import LINES, MissingAnswer
 from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.apps.lifecycle import origin_name
-from shoal.model.capabilities import Capability
 from shoal.model.errors import ClusterError, ErrorCode, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.logs.search import (
@@ -263,7 +261,6 @@ class _ClusterSearch:
         async with aclosing(self._hosts.answers(node, search, LogPage)) as pages:
             while (whole := await self._next_page(node, pages)) is not None:
                 page, last = self._visible(whole), whole.lines[-1].time if whole.lines else ""
-                page = self._with_context_warning(node, page)
                 if node in self._awaited:
                     await self._add_first(node, page)
                 else:
@@ -278,16 +275,6 @@ class _ClusterSearch:
         watch = [self._hosts.fail_when_frozen(node)] if node in self._awaited else []
         async with alongside(*watch):
             return await anext(pages, None)
-
-    def _with_context_warning(self, node: NodeID, page: LogPage) -> LogPage:
-        # COMPAT(peer 0.6): An agent before 0.7 sends only the matching lines.
-        known = self._memory.node(node) if self._search.has_context and page.lines else None
-        if known is None or has_capability(self._memory, known, Capability.LOG_CONTEXT):
-            return page
-        missing = MissingAnswer(
-            "Context lines", known.name, "it runs an earlier version of Shoal"
-        )
-        return msgspec.structs.replace(page, warnings=(*page.warnings, str(missing)))
 
     def _visible(self, page: LogPage) -> LogPage:
         """Drop the lines of another app's earlier service of a selected name.

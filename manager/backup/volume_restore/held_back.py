@@ -12,14 +12,12 @@ from manager.apps.history.versions import running_rollout
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.volume_restore.clients import should_run
 from manager.backup.volumes.volume_users import services_using
-from manager.state.capabilities import managers_have
 from manager.state.keyed_changes import delete
 from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.volume_backups import AppRestore
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Update
 
 
@@ -50,9 +48,7 @@ def holding_back(
 
     A deploy has its own order, and a stop would end it.
     """
-    # COMPAT(peer 0.6): A leader before 0.7 would not start them again.
-    is_safe = managers_have(view, Capability.ORDERED_RESTORES)
-    if check is None or running_rollout(view, restore.app) or not is_safe:
+    if check is None or running_rollout(view, restore.app):
         return ()
     users, declared = volume_users(view, restore), stored_dependencies(view, restore.app)
     services = filter(None, map(view.service_named, sorted({*users, *check.clients})))

@@ -156,16 +156,10 @@ async def test_steps_of_loaded_image_are_used_only_with_cache_from(
 
 
 @pytest.mark.parametrize(
-    ("stored", "managers_keep_gzip", "is_plain"),
-    [
-        ("plain", True, True),
-        ("nothing", False, True),
-        ("gzip", False, False),
-        ("nothing", True, False),
-    ],
+    ("stored", "is_plain"), [("plain", True), ("gzip", False), ("nothing", False)]
 )
 async def test_exported_step_gets_the_form_that_keeps_the_digest(
-    images: ImageStore, maker: ImageMaker, stored: str, managers_keep_gzip: bool, is_plain: bool
+    images: ImageStore, maker: ImageMaker, stored: str, is_plain: bool
 ) -> None:
     plain = tar(entry("a", b"x"))
     blobs = {"plain": plain, "gzip": gzip.compress(plain)}  # an export is always gzip
@@ -179,7 +173,6 @@ async def test_exported_step_gets_the_form_that_keeps_the_digest(
         layers=manifest.layers,
         read=lambda _: pieces(blobs["gzip"]),
     )
-    images.other_hosts.managers_keep_gzip = AsyncMock(return_value=managers_keep_gzip)  # type: ignore[method-assign]
     assert await RemoteCache(maker, [exported]).find(None, draft)
     [layer] = images.manifest_and_config(built.id)[0].layers
     assert (layer.digest == built.layers[0]) is is_plain

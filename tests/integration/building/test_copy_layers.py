@@ -344,20 +344,3 @@ async def test_later_sources_replace_earlier_ones_and_the_image(
     assert (found["real"][3], found["real/d"][3]) == (_NOW, _TIME)
     with pytest.raises(InvalidArgument, match="cannot replace the directory 'd' by a file"):
         await host.copy(base, tmp_path / "context", "1", is_buildkit=True)
-
-
-async def test_layers_are_plain_while_a_manager_would_decompress_them(
-    host: Host, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    root = write(tmp_path / "files", {"a": "a"})
-    gzipped = await host.copy(None, root)
-    assert host.blobs(gzipped)[0].name != gzipped.layers[0][7:]
-
-    async def refuses() -> bool:
-        return False
-
-    monkeypatch.setattr(host.store.other_hosts, "managers_keep_gzip", refuses)
-    plain = await host.copy(None, root)
-    assert host.blobs(plain)[0].name == plain.layers[0][7:]
-    monkeypatch.undo()
-    assert (host.blobs(await host.copy(None, root)), host.written) == (host.blobs(plain), 0)

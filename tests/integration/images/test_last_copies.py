@@ -44,9 +44,6 @@ class Cluster:
     async def needed_digests(self, digests: Collection[str]) -> set[str]:
         return set(digests)
 
-    async def needed_pulls(self, names: Collection[str]) -> set[str]:
-        return await self.needed_digests(names)
-
     async def of_cron_jobs(self, digests: Collection[str]) -> set[str]:
         return self.scheduled.intersection(digests)
 
@@ -61,12 +58,6 @@ class Cluster:
 
     async def describe(self, name: str) -> None:
         raise NotImplementedError(name)
-
-    async def are_shared(self) -> bool:
-        return True
-
-    async def managers_keep_gzip(self) -> bool:
-        return True
 
     async def built_steps(self) -> list[BuiltStep]:
         return []

@@ -26,7 +26,7 @@ class Node:
     def __init__(self, root, registry, address):
         self.root, self._registry, self._address = root, registry, address
         self.identity = SimpleNamespace(cluster_id="cluster")
-        self.needed, self.knows_tags, self.is_silent = set(), True, False
+        self.needed, self.is_silent = set(), False
         self.archives = {}
 
     async def start(self, *, deletes_pulled=True):
@@ -43,7 +43,7 @@ class Node:
             raise Unavailable("no manager answers")
         if isinstance(request, images_pb2.FindNeededRequest):
             needed = self.needed & set(request.digests)
-            return images_pb2.FindNeededResponse(digests=needed, knows_tags=self.knows_tags)
+            return images_pb2.FindNeededResponse(digests=needed)
         raise NotFound("no other node has it")
 
     def publish(self, tag, *, pinned=True):
@@ -132,9 +132,7 @@ async def test_image_stays_without_a_manager_that_knows_it_to_be_unneeded(node):
     node.is_silent = True
     with pytest.raises(Unavailable):
         await node.old.check()
-    node.is_silent, node.knows_tags = False, False
-    assert await node.after_checks() == {image}
-    node.knows_tags, node.identity.cluster_id = True, "another cluster"
+    node.is_silent, node.identity.cluster_id = False, "another cluster"
     assert await node.after_checks() == {image}
 
 

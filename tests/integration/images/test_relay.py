@@ -68,18 +68,6 @@ async def test_relay_enforces_the_same_access_as_a_direct_read(tmp_path: Path) -
         assert await get(relay, config) == (502, b"")
 
 
-async def test_a_node_without_tickets_is_relayed_after_grants(tmp_path: Path) -> None:
-    lab, (store, image) = Lab(), await with_image(tmp_path / "one")
-    async with (
-        peer(store, lab, "one") as holder,
-        relay_to(holder, lab, tmp_path / "manager") as relay,
-    ):
-        await get(relay, f"/shoal/images/relay?node=me&holder={relay.holder}")
-        assert (await get(relay, f"/v2/made/blobs/{image.id}"))[0] == 403
-        await get(holder, "/shoal/images/allow?node=me&image=made:1")
-        assert (await get(relay, f"/v2/made/blobs/{image.id}"))[0] == 200
-
-
 @pytest.mark.parametrize("second_has_it", [True, False])
 async def test_layers_are_divided_among_hosts(tmp_path: Path, second_has_it: bool) -> None:
     one, two, mine = Registry(), Registry(), await opened(tmp_path)

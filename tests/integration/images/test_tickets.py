@@ -14,7 +14,7 @@ from agent.images.registry.endpoints import Endpoint, Peers
 from agent.images.store import ImageStore
 from manager.agents.connector import AgentConnection
 from manager.ca.authority import ClusterAuthority
-from manager.images.hosts import ImageHosts, Reader
+from manager.images.hosts import ImageHosts
 from manager.images.locations import ImageLocations
 from manager.store.memory import Memory
 from proto.images_pb2 import FindImageRequest
@@ -59,16 +59,11 @@ class Holder:
         view.put(replace(node, addr="127.0.0.1", spec=replace(node.spec, role="manager")))
         return ImageHosts(view, self, 1)
 
-    async def ticket(
-        self, signer: str = "m1", role: Role = Role.MANAGER, *, has_tickets: bool = True
-    ) -> str:
+    async def ticket(self, signer: str = "m1", role: Role = Role.MANAGER) -> str:
         identity = CurrentIdentity(self.lab.identity(NodeID(signer), role))
-        manager = ImageLocations(
-            self.hosts(), identity, SystemClock(), lambda: asyncio.sleep(0)
-        )
-        reader = Reader(NodeID("me"), has_tickets)
-        found = await manager.find(FindImageRequest(image="made:1"), reader)
-        return found.tickets.get(found.addresses[0], "")
+        manager = ImageLocations(self.hosts(), identity, lambda: asyncio.sleep(0))
+        found = await manager.find(FindImageRequest(image="made:1"), NodeID("me"))
+        return found.tickets[found.addresses[0]]
 
     async def gives(self, ticket: str, digest: str = "", at: Endpoint | None = None) -> bool:
         endpoint = replace(at or self.endpoint, ticket=ticket)
@@ -84,14 +79,13 @@ async def holder(tmp_path: Path) -> AsyncIterator[Holder]:
         yield made
 
 
-@pytest.mark.parametrize("has_tickets", [True, False])
 async def test_ticket_is_limited_to_one_node_one_manifest_and_its_lifetime(
-    holder: Holder, has_tickets: bool
+    holder: Holder,
 ) -> None:
     await holder.store.load(pieces(docker_archive(TOP, tags=("other:1",))))
-    ticket = await holder.ticket(has_tickets=has_tickets)
+    ticket = await holder.ticket()
     assert await holder.gives(ticket)
-    assert await holder.gives("") is not has_tickets
+    assert not await holder.gives("")
     assert not await holder.gives(ticket, holder.store.find("other:1").id)
     other = replace(holder.endpoint, peer_tls=tls(holder.lab, "other"))
     assert not await holder.gives(ticket, at=other)

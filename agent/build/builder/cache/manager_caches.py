@@ -68,7 +68,7 @@ class ManagerCaches:
         endpoint = self._images.other_hosts.endpoint(step.address)
         async with open_session() as session:
             connection = Connection(session, (endpoint,), self._images.registries)
-            # COMPAT(peer 0.2): A host of version 0.2.0 serves nothing without this request.
+            # This fails at once for a lost image. A request for its manifest would wait for it.
             allow = Request(path=BUILD_STEP_ALLOW.path(digest=step.manifest))
             async with connection.ask(allow):
                 source = RepositorySource(Repository(reference, connection), reference)

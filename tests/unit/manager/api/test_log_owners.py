@@ -90,14 +90,6 @@ async def test_reader_gets_removed_tasks_of_the_app_alone(
     assert [line["Text"] for line in page["Lines"]] == expected
 
 
-async def test_node_without_context_is_named(tmp_path: Path) -> None:
-    async with manager_api(tmp_path) as (manager, client), EngineServer(agent(tmp_path)) as old:
-        manager.agents.sockets[WORKER] = tmp_path / "w1"
-        await old.serve_unix(tmp_path / "w1")
-        page = await client.get("/shoal/v1/logs?search=web&linesafter=1")
-    assert any(text.startswith("Context lines of w1 are missing") for text in page["Warnings"])
-
-
 async def test_frozen_node_holds_up_nothing_once_it_is_down(tmp_path: Path) -> None:
     was_asked, is_over = asyncio.Event(), asyncio.Event()
 

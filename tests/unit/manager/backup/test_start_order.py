@@ -46,9 +46,9 @@ def crashing_db(task):
     return CRASHED if task.service_spec.name == "shop_db" else None
 
 
-async def backed_up(apps, condition: str = "healthy", *, is_new: bool = True) -> None:
+async def backed_up(apps, condition: str = "healthy") -> None:
     """`web` has a volume of its own, and needs the slow `data` through a finished job."""
-    await report_abilities(apps.manager, *([OWN_CAPABILITIES] if is_new else []))
+    await report_abilities(apps.manager, OWN_CAPABILITIES)
     document = app_with("data", "web")
     services = document["services"]
     services["data"]["image"] = "slow"
@@ -110,15 +110,6 @@ def test_service_that_a_user_stops_before_its_turn_stays_stopped(fails: bool) ->
         assert is_stopped(apps.memory, apps.cluster.service("web"))
 
     run()
-
-
-@simulated
-async def test_restore_stops_no_service_that_an_older_leader_would_forget(apps) -> None:
-    await backed_up(apps, is_new=False)
-    await apps.begin_restore()
-    await apps.restored(when=has_step("Starting"))
-    assert not is_stopped(apps.memory, apps.cluster.service("web"))
-    assert (await apps.restored()).error == ""
 
 
 async def recover(place, fault=lambda _: None):

@@ -1,16 +1,10 @@
 """The checks of a repository keep to a limit, and still read all of its data."""
 
 import pytest
-from msgspec.structs import replace
 
 from manager.backup.storage.verification_rounds import PARTS, parts_of
 from manager.backup.volumes.status import backup_status
-from manager.store.codec import encode
-from manager.store.keys import describe_key
-from manager.store.kv import Put
-from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.errors import FailedPrecondition, InvalidArgument
-from shoal.model.objects import EngineDescription, NodeReport
+from shoal.model.errors import InvalidArgument
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 from tests.unit.manager.backup.test_passphrase_changes import Cluster
 
@@ -40,14 +34,6 @@ async def test_status_has_the_length_of_a_round_for_the_limit_and_the_schedule(a
     (repository := apps.storage.repositories["shop_data"]).size = 200 * GB
     await apps.schedule()
     assert (repository.most_bytes, days_and_gigabytes()) == (2 * GB, (112, 2))
-    with pytest.raises(FailedPrecondition, match="upgrade m1, m2"):
-        await Cluster(apps).change(verify_limit=30 * GB)
-    engine = EngineDescription(plugins=(OWN_CAPABILITIES,))
-    for node in list(apps.memory.nodes()):
-        report = NodeReport(
-            description=replace(node.description, engine=engine), addr=node.addr
-        )
-        await apps.manager.kv.txn((), (Put(describe_key(node.id).encode(), encode(report)),))
     await Cluster(apps).change(verify_limit=30 * GB)
     assert days_and_gigabytes() == (7, 30)
     await Cluster(apps).change(cron="@weekly")

@@ -25,7 +25,6 @@ class Agents:
         logins: the `X-Registry-Auth` of a node's last copy.
         refusal: the error with which every copy fails.
         seeds: the states of volumes, by node and name.
-        clock: added to the description of an image by an agent that accepts tickets.
     """
 
     def __init__(self, directory: Path, images: dict[str, dict[str, bool]]) -> None:
@@ -36,7 +35,6 @@ class Agents:
         self.refusal = ""
         self.asked: list[str] = []
         self.seeds: dict[tuple[str, str], SeedState] = {}
-        self.clock: dict[str, str] = {}
 
     async def connect(self, node: NodeID) -> AgentConnection:
         path = self._directory / node
@@ -80,7 +78,7 @@ class Agents:
         if digest not in self.images[node]:
             return b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
         told = {"Digest": digest, "TaggedAt": "", "MadeHere": self.images[node][digest]}
-        return _json({**told, **self.clock})
+        return _json({**told, "Now": "2026-01-01T00:00:00+00:00"})
 
 
 def _json(answer: object) -> bytes:

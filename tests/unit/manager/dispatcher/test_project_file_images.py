@@ -42,8 +42,8 @@ def spec_with(*volumes: str, tracked: str = f"{FILES}@{TRACKED}") -> ServiceSpec
 def cluster(spec: ServiceSpec) -> Memory:
     """A manager, and a worker with the volume `data`."""
     view = Memory()
-    view.put(replace(make_node("m1", role=NodeRole.MANAGER), shares_images=True))
-    view.put(replace(make_node("w1"), shares_images=True))
+    view.put(make_node("m1", role=NodeRole.MANAGER))
+    view.put(make_node("w1"))
     view.put(NodeVolumes(id=NodeVolumes.id_for("w1"), report=VolumeReport(local=("data",))))
     view.put(make_service(spec=spec))
     return view

@@ -28,10 +28,10 @@ def memory(*things: StoredObject) -> Memory:
     return made
 
 
-def copies(managers: Sequence[str], agents: Agents, old: str = "") -> ImageCopies:
+def copies(managers: Sequence[str], agents: Agents) -> ImageCopies:
     nodes = [make_node(name, role=MANAGER) for name in managers]
     nodes += make_node("w1"), make_node("w2")
-    view = memory(*(replace(node, shares_images=node.id != old) for node in nodes))
+    view = memory(*nodes)
     return ImageCopies(view, ImageHosts(view, agents, 7946), agents)
 
 
@@ -62,12 +62,6 @@ async def test_image_of_a_deploy_is_copied_first_only_if_another_manager_can_lea
     async with Agents(tmp_path, hosts).serving() as agents:
         await copies(managers, agents).outlast_leader([make_spec(image=NAME)])
         assert nodes_with(agents, DIGEST) == expected
-
-
-async def test_old_agent_gets_no_copy(tmp_path: Path) -> None:
-    async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}, "w1": {}}).serving() as agents:
-        assert await copies(("m1", "m2"), agents, old="m2").keep(NAME)
-        assert nodes_with(agents, DIGEST) == ["m1", "w1"]
 
 
 async def test_copy_on_worker_without_tasks_is_found(tmp_path: Path) -> None:
@@ -103,7 +97,7 @@ async def test_lost_image_error_names_nodes_that_had_it(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("labels", [{}, {APP_LABEL: "shop"}])
 async def test_node_is_told_whether_its_copy_is_for_an_app(tmp_path: Path, labels) -> None:
-    nodes = [replace(make_node(n, role=MANAGER), shares_images=True) for n in ("m1", "m2")]
+    nodes = [make_node(n, role=MANAGER) for n in ("m1", "m2")]
     view = memory(*nodes, make_service(spec=replace(make_spec(image=NAME), labels=labels)))
     async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}}).serving() as agents:
         await ImageCopies(view, ImageHosts(view, agents, 7946), agents).keep(NAME)

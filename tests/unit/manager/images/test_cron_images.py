@@ -39,7 +39,7 @@ def cluster(*constraints: str, is_app: bool = True) -> Memory:
     login = encode_auth(RegistryAuth(username="ci", password="for an hour"))
     job = make_service(spec=spec, registry_auth=seal_registry_auth(SEALER, "s1", login, spec))
     roles = {"m": NodeRole.MANAGER, "w": NodeRole.WORKER}
-    nodes = (make_node(name, role=roles[name[0]], shares_images=True) for name in NODES)
+    nodes = (make_node(name, role=roles[name[0]]) for name in NODES)
     origin = AppOrigin(id=AppOrigin.id_for("shop"), origin=ProjectOrigin(directory="/shop"))
     return memory(*nodes, job, *[origin] * is_app)
 

@@ -1,8 +1,7 @@
-"""Services use images that no registry has only once every node can fetch them."""
+"""Tests for which nodes keep copies of images, and which images the cluster needs."""
 
 from pathlib import Path
 
-import pytest
 from msgspec.structs import replace
 
 from manager.images.hosts import ImageHosts
@@ -10,38 +9,14 @@ from manager.store.memory import Memory
 from shoal.model.apps.spec_journal import SpecEntry, SpecJournal, Writer
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.nodes.restarts import NodeRestart
-from shoal.model.objects import NodeDescription
-from shoal.model.states import NodeState
 from tests.builders import at, make_node, make_service, make_spec
 from tests.unit.manager.dispatcher.image_agents import Agents
 
 
-@pytest.mark.parametrize(
-    ("state", "has_reported", "shares", "expected"),
-    [
-        (NodeState.READY, True, True, True),
-        (NodeState.READY, True, False, False),
-        (NodeState.UNKNOWN, True, False, False),
-        (NodeState.DOWN, True, False, True),
-        (NodeState.UNKNOWN, False, False, True),
-    ],
-)
-def test_old_node_blocks_image_sharing_unless_it_is_down(
-    tmp_path: Path, state: NodeState, has_reported: bool, shares: bool, expected: bool
-) -> None:
-    description = NodeDescription(hostname="w1") if has_reported else None
-    view = Memory()
-    view.put(replace(make_node("m1"), shares_images=True))
-    view.put(
-        replace(make_node("w1", state=state), description=description, shares_images=shares)
-    )
-    assert ImageHosts(view, Agents(tmp_path, {}), 7946).share_images() is expected
-
-
 def test_node_whose_restart_is_overdue_keeps_no_copies(tmp_path: Path) -> None:
     view = Memory()
-    view.put(replace(make_node("w1"), shares_images=True, session=None, lost_since=at(1)))
-    view.put(replace(make_node("w2"), shares_images=True))
+    view.put(replace(make_node("w1"), session=None, lost_since=at(1)))
+    view.put(make_node("w2"))
     view.put(NodeRestart(id=NodeRestart.id_for("w1"), overdue_loss=at(1)))
     keepers = ImageHosts(view, Agents(tmp_path, {}), 7946).keepers()
     assert [node.id for node in keepers] == ["w2"]

@@ -6,10 +6,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from manager.images.hosts import ImageHosts, Reader
+from manager.images.hosts import ImageHosts
 from manager.images.locations import ImageLocations, source_in_line
 from proto.images_pb2 import FindImageRequest
-from shoal.common.clock import SystemClock
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
@@ -18,6 +17,11 @@ from tests.unit.manager.dispatcher.image_agents import Agents
 from tests.unit.manager.images.test_copies import DIGEST, MANAGER, NAME, memory
 
 WAITING = [NodeID(name) for name in "abcdefg"]
+
+
+@pytest.fixture(autouse=True)
+def _unsigned_tickets(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("manager.images.locations.sign", lambda *_: "ticket")
 
 
 def sources(*having: str) -> str:
@@ -50,32 +54,29 @@ async def test_lookup_queries_more_workers_only_if_copies_are_scarce(
     images = {node: {DIGEST: True} if node in having else {} for node in ("m1", *workers)}
     async with Agents(tmp_path, images).serving() as agents:
         hosts = ImageHosts(view, agents, 7946)
-        locations = ImageLocations(hosts, Mock(), SystemClock(), lambda: asyncio.sleep(0))
-        found = await locations.find(FindImageRequest(image=NAME), Reader(NodeID("new")))
+        locations = ImageLocations(hosts, Mock(), lambda: asyncio.sleep(0))
+        found = await locations.find(FindImageRequest(image=NAME), NodeID("new"))
     assert len(agents.asked) == queried
     assert len(found.addresses) == min(len(having), queried)
 
 
-@pytest.mark.parametrize("takes_tickets", [True, False])
-async def test_waiting_nodes_share_one_lookup_once(tmp_path, monkeypatch, takes_tickets):
-    monkeypatch.setattr("manager.images.locations.sign", lambda *_: "ticket")
+async def test_waiting_nodes_share_one_lookup_once(tmp_path):
     web = make_service(spec=make_spec(image=NAME))
     view = memory(make_node("m1", role=MANAGER), *map(make_node, (*WAITING, "late")), web)
     for node in WAITING:
         view.put(make_task(f"on-{node}", web, node=node, state=TaskState.PREPARING))
     images = {"m1": {DIGEST: True}, **{node: {} for node in (*WAITING, "late")}}
     async with Agents(tmp_path, images).serving() as agents:
-        agents.clock = {"Now": "2026-01-01T00:00:00+00:00"} if takes_tickets else {}
         hosts = ImageHosts(view, agents, 7946)
-        locations = ImageLocations(hosts, Mock(), SystemClock(), lambda: asyncio.sleep(0))
+        locations = ImageLocations(hosts, Mock(), lambda: asyncio.sleep(0))
 
         def find(node):
-            return locations.find(FindImageRequest(image=NAME), Reader(node, has_tickets=True))
+            return locations.find(FindImageRequest(image=NAME), node)
 
         async with asyncio.TaskGroup() as group:
             answers = [group.create_task(find(node)) for node in WAITING]
         assert all(answer.result().made_here for answer in answers)
-        assert agents.asked.count("m1") == (1 if takes_tickets else 1 + len(WAITING))
+        assert agents.asked.count("m1") == 1
         images["m1"].clear()
         with pytest.raises(NotFound):
             await find(WAITING[0])
@@ -104,6 +105,6 @@ async def test_image_is_missing_only_if_every_node_has_responded(
 
     async with Slow(tmp_path, {node: {} for node in answering}).serving() as agents:
         hosts = ImageHosts(view, agents, 7946)
-        locations = ImageLocations(hosts, Mock(), SystemClock(), lambda: asyncio.sleep(0))
+        locations = ImageLocations(hosts, Mock(), lambda: asyncio.sleep(0))
         with pytest.raises(error, match=message):
-            await locations.find(FindImageRequest(image=NAME), Reader(NodeID("new")))
+            await locations.find(FindImageRequest(image=NAME), NodeID("new"))

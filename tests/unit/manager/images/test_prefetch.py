@@ -46,7 +46,7 @@ def updating(old_image: str = "made:0", **spec) -> tuple[Memory, Service]:
     new, view = in_state(new, UpdateState.UPDATING), Memory()
     for name in NODES:
         role = NodeRole.MANAGER if name == "m1" else NodeRole.WORKER
-        view.put(replace(make_node(name, role=role), shares_images=True))
+        view.put(make_node(name, role=role))
     view.put(new)
     for slot, node in enumerate(("w1", "w4", "m1", "w3", "w2"), 1):
         view.put(make_task(f"t{slot}", old, node=node, slot=slot))
@@ -68,11 +68,10 @@ async def test_nodes_of_later_slots_get_the_image(tmp_path: Path) -> None:
     assert await prefetched(tmp_path, *updating()) == ["m1", "w2", "w3", "w4"]
 
 
-async def test_down_and_old_nodes_get_no_copy(tmp_path: Path) -> None:
+async def test_down_node_gets_no_copy(tmp_path: Path) -> None:
     view, service = updating()
-    view.put(replace(make_node("w2", state=NodeState.DOWN), shares_images=True))
-    view.put(replace(make_node("w3"), shares_images=False))
-    assert await prefetched(tmp_path, view, service) == ["m1", "w4"]
+    view.put(make_node("w2", state=NodeState.DOWN))
+    assert await prefetched(tmp_path, view, service) == ["m1", "w3", "w4"]
 
 
 async def test_registry_image_is_not_prefetched(tmp_path: Path) -> None:
