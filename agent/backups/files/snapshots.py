@@ -1,8 +1,7 @@
 """Saves a volume's files or a dump as a restic snapshot, and restores the files."""
 
 import asyncio
-import os
-from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -11,6 +10,7 @@ import msgspec
 
 from agent.backups.files.holes import punch_holes
 from agent.backups.files.listing import ListedFile
+from agent.backups.files.read_errors import ReadErrors
 from agent.backups.files.sparse_files import largest_files, restore_sparsely
 from agent.backups.files.sqlite_copies import SqliteCopies
 from shoal.common.aio.child_processes import isolated_python
@@ -30,10 +30,6 @@ from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotConten
 
 _VIEW = Path(__file__).with_name("view_program.py")
 _SOME_UNREAD = 3
-_GONE = (
-    *("no such file or directory", "not a directory", "too many levels of symbolic links"),
-    *("invalid argument", "changed type", "type changed"),
-)
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -68,16 +64,19 @@ async def save_files(
         arguments.append(f"--exclude-file={copies.excludes}")
     view = view_of(volume, "ro", copies.directory if copies is not None else None)
     found: list[Summary] = []
+    errors = ReadErrors(volume)
     try:
-        async with restic.output(*arguments, cwd=volume.parent, wrapper=view) as output:
+        async with restic.output(
+            *arguments, cwd=volume.parent, wrapper=view, on_error_line=errors.examine
+        ) as output:
             await _read_summary(output, found)
     except ResticError as error:
-        if error.status != _SOME_UNREAD or not found:
+        if error.status != _SOME_UNREAD or not found or not errors.count:
             raise
-        if unread := list(unreadable_files(error.output)):
+        if errors.unread:
             raise FailedPrecondition(
                 f"snapshot {found[0].snapshot_id[:8]} lacks files that cannot be read, such as"
-                f" {printable(unread[0])}: check the node's disk"
+                f" {printable(errors.unread)}: check the node's disk"
             ) from error
     return _only(found)
 
@@ -95,7 +94,6 @@ async def save_dump(
 
 async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
     """Read a snapshot's tags."""
-    # COMPAT(peer 0.3): A manager before 0.4 passes on only some of them.
     # Not `restic cat snapshot`: in 0.19, it garbles each `%` of the tags.
     found = await restic.snapshots(snapshot)
     if not found:
@@ -173,29 +171,3 @@ def _only(found: Sequence[Summary]) -> Summary:
     if len(found) != 1:
         raise FailedPrecondition("restic did not report the snapshot that it saved")
     return found[0]
-
-
-class _Cause(msgspec.Struct, frozen=True):
-    """restic 0.14 gives the number of a failed read, later versions a message."""
-
-    number: int = msgspec.field(default=0, name="Err")
-    message: str = ""
-
-
-class _FileError(msgspec.Struct, frozen=True):
-    during: str
-    item: str
-    error: _Cause
-
-
-def unreadable_files(errors: str) -> Iterator[str]:
-    """Yield the files that restic could not read, other than because they were replaced."""
-    for line in errors.splitlines():
-        try:
-            found = msgspec.json.decode(line, type=_FileError)
-        except msgspec.MsgspecError:
-            continue
-        cause = found.error
-        text = os.strerror(cause.number).lower() if cause.number else cause.message
-        if found.during == "archival" and text and not any(gone in text for gone in _GONE):
-            yield f"{found.item} ({text})"

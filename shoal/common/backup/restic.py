@@ -9,7 +9,7 @@ import copy
 import os
 import re
 import shutil
-from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from pathlib import Path
@@ -44,6 +44,8 @@ _SMALL_PACK_MEBIBYTES = 8
 _CHUNK_BYTES = 256 << 10
 _ERROR_BYTES = 16 << 10
 _ERROR_LINES = 4
+_LINE_BYTES = 128 << 10
+"""Enough for an error that has the longest path three times, with each byte escaped."""
 _KILL_SECONDS = 10.0
 _LOCKED = (
     "another job has locked the repository; if its host was lost, the lock expires within 30"
@@ -144,11 +146,13 @@ class Restic:
         stdin: AsyncIterable[bytes] | None = None,
         cwd: Path | None = None,
         wrapper: Sequence[str] = (),
+        on_error_line: Callable[[bytes], Awaitable[None]] | None = None,
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         """Yield a command's output as a stream, which ends with `ResticError` if it fails.
 
         If `stdin` raises or the block is left early, restic is killed before its input ends,
         so it saves no snapshot. `wrapper` is a command that executes its arguments.
+        `on_error_line` gets each line of standard error, of which an error keeps only the end.
         """
         program = _find_restic()
         directories = await asyncio.to_thread(prepare_cache, self._state)
@@ -177,7 +181,9 @@ class Restic:
                     ) as process,
                     asyncio.TaskGroup() as group,
                 ):
-                    errors = group.create_task(_tail(process), name="restic errors")
+                    errors = group.create_task(
+                        _tail(process, on_error_line), name="restic errors"
+                    )
                     feeding = group.create_task(_feed(process, stdin), name="restic input")
                     tasks = [errors, feeding]
                     if any(argument.startswith("--target=") for argument in arguments):
@@ -258,10 +264,16 @@ async def _count_restored(pid: int) -> None:
         meter.advance_to(await asyncio.to_thread(bytes_written, pid))
 
 
-async def _tail(process: asyncio.subprocess.Process) -> str:
-    kept = b""
+async def _tail(
+    process: asyncio.subprocess.Process, on_line: Callable[[bytes], Awaitable[None]] | None
+) -> str:
+    kept = rest = b""
     while process.stderr is not None and (data := await process.stderr.read(_ERROR_BYTES)):
         kept = (kept + data)[-_ERROR_BYTES:]
+        if on_line is not None:
+            *lines, rest = (rest[:_LINE_BYTES] + data).split(b"\n")
+            for line in lines:
+                await on_line(line)
     return kept.decode(errors="replace")
 
 

@@ -162,15 +162,27 @@ async def test_files_that_vanish_during_a_backup_do_not_fail_it(restic, volume):
     assert "/_data/kept" in listed
 
 
-@pytest.mark.release
-async def test_unreadable_file_fails_the_backup_with_its_name(
-    restic, volume, tmp_path, monkeypatch
-):
-    (volume / "closed").touch(0o000)
+@pytest.fixture
+def obeying_permissions(tmp_path, monkeypatch):
     limited = f"setpriv --bounding-set=-dac_override,-dac_read_search {tool('restic')}"
     write_program(tmp_path / "bin" / "restic", f'exec {limited} "$@"')
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("obeying_permissions")
+async def test_unreadable_file_fails_the_backup_with_its_name(restic, volume):
+    (volume / "closed").touch(0o000)
     with pytest.raises(FailedPrecondition, match=r"lacks files .*closed \(.*permission denied"):
+        await snapshots.save_files(restic, volume, {})
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("obeying_permissions")
+async def test_unreadable_directory_fails_the_backup_with_its_path(restic, volume):
+    (volume / "closed").mkdir(0o000)
+    await asyncio.sleep(0.03)  # the directory is older than the backup
+    with pytest.raises(FailedPrecondition, match=f"lacks files .* {volume}/closed "):
         await snapshots.save_files(restic, volume, {})
 
 

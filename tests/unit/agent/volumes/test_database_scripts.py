@@ -6,7 +6,6 @@ from agent.backups.databases.database import Launch
 from agent.backups.databases.mongodb import MONGODB
 from agent.backups.databases.postgres import POSTGRES
 from agent.backups.databases.redis import REDIS
-from agent.backups.files.snapshots import unreadable_files
 from agent.backups.scripts import last_lines
 
 
@@ -70,17 +69,3 @@ def test_message_of_a_long_log_keeps_the_errors_that_fit_one_line() -> None:
     )
     output = "".join(f"2026-01-31 14:30:00 {line}\n" for line in lines)
     assert last_lines(output, {}) == "[ERROR] no primary view; [ERROR] Abort"
-
-
-def test_read_error_is_told_from_a_vanished_file_in_both_formats_of_restic() -> None:
-    errors = """
-{"error":{"Op":"lstat","Path":"a","Err":2},"during":"archival","item":"/a"}
-{"error":{"message":"open b: no such file or directory"},"during":"archival","item":"/b"}
-{"error":{"Op":"read","Path":"c","Err":5},"during":"archival","item":"/c"}
-{"error":{"message":"read d: input/output error"},"during":"archival","item":"/d"}
-Warning: at least one source file could not be read
-"""
-    assert list(unreadable_files(errors)) == [
-        "/c (input/output error)",
-        "/d (read d: input/output error)",
-    ]
