@@ -31,7 +31,7 @@ services:
 
 @pytest.fixture
 def user(release: Version, tmp_path: Path) -> Iterator[User]:
-    """A release's manager `m1`, with objects of each Swarm kind and a volume, and a spare host."""
+    """A release's manager `m1`, with a service, its objects and a volume, and a spare host."""
     with release_sandbox(release, 1, 1, "--bare") as cluster:
         cluster.load("demo-web-1")
         cluster.docker(
