@@ -11,7 +11,6 @@ from cryptography import x509
 from yarl import URL
 
 from shoal.cli.access import oidc
-from shoal.cli.access.tokens import list_tokens
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.secret_input import read_secret
@@ -130,9 +129,6 @@ async def _save(client: Client, path: str, arguments: argparse.Namespace) -> int
     directory = (arguments.dir or Path.home() / ".shoal/access").absolute()
     if key:
         _prepare(directory)  # before the old certificate is replaced
-    # COMPAT(peer 0.2): A manager before 0.3 would ignore the limit.
-    if arguments.apps is not None:
-        await list_tokens(client)
     request = api.UserRequest(
         apps=None if arguments.apps is None else tuple(arguments.apps),
         name=arguments.name,

@@ -8,7 +8,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.model.access import api
 from shoal.model.api.routes.shoal_routes import ACCESS_STATUS, OIDC_CONFIGURE, OIDC_REMOVE
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import InvalidArgument
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -59,12 +59,7 @@ async def configure(client: Client, arguments: argparse.Namespace) -> int:
             )
         given["ca"] = read_pem_files([arguments.ca]) if arguments.ca else ""
         await client.send("POST", OIDC_CONFIGURE.path(), body=api.OidcSettings(**given))
-    status = await client.get(ACCESS_STATUS.path(), api.AccessStatus)
-    _print(status)
-    if arguments.trust_email and not (status.oidc and status.oidc.trust_email):
-        raise FailedPrecondition(
-            "this manager ignores --trust-email: upgrade it, and run the command again"
-        )
+    _print(await client.get(ACCESS_STATUS.path(), api.AccessStatus))
     return 0
 
 

@@ -4,7 +4,6 @@ import argparse
 import sys
 
 from shoal.cli.apps.app_selection import APP_VARIABLE, selected_app
-from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import add_command, add_subcommands, set_action
@@ -14,7 +13,6 @@ from shoal.model.access.api import Role
 from shoal.model.access.token_format import TOKEN_VARIABLE
 from shoal.model.api.routes.shoal_routes import TOKEN_CREATE, TOKEN_LIST, TOKEN_REMOVE
 from shoal.model.api.tokens import CreatedToken, TokenRequest, TokenStatus
-from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.git.reviews import review_scope
 
 
@@ -53,23 +51,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         set_action(command, action)
 
 
-async def list_tokens(client: Client) -> list[TokenStatus]:
-    """Return the tokens; raise if the manager is too old to limit users to apps."""
-    try:
-        return await client.get(TOKEN_LIST.path(), list[TokenStatus])
-    except NotFound as error:
-        raise FailedPrecondition(
-            f"{client.url} cannot limit users or tokens to apps: upgrade Shoal on the managers"
-        ) from error
-
-
 async def _create(client: Client, arguments: argparse.Namespace) -> int:
     """Create a token; print only its value to stdout."""
-    await list_tokens(client)
     apps = arguments.apps or [await selected_app(client, arguments)]
-    if arguments.review:
-        # COMPAT(peer 0.3): A manager before 0.4 gets a clear message.
-        await list_reviews(client, apps[0])
     request = TokenRequest(
         apps=tuple(map(review_scope, apps) if arguments.review else apps),
         name=arguments.name,
@@ -96,7 +80,7 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
-    tokens = await list_tokens(client)
+    tokens = await client.get(TOKEN_LIST.path(), list[TokenStatus])
     if arguments.json:
         print_json(tokens)
         return 0
@@ -115,7 +99,6 @@ def _expiry(token: TokenStatus) -> str:
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
-    await list_tokens(client)
     for name in arguments.names:
         await client.send("DELETE", TOKEN_REMOVE.path(name=name))
         print(name)

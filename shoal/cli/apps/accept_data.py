@@ -5,7 +5,6 @@ import argparse
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.targets import qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.apps.lifecycle import AcceptedData
@@ -27,7 +26,6 @@ def add_commands(commands: Subcommands) -> None:
 
 
 async def _accept(client: Client, arguments: argparse.Namespace) -> int:
-    await require_release(client, "0.7", "`shoal app accept-data`")
     target = await qualified_name(client, arguments, arguments.target)
     app, _, service = target.partition("/")
     request = AcceptedData(services=(service,) if service else ())

@@ -3,31 +3,14 @@
 from collections.abc import Iterable, Sequence
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps.canaries import CanaryStatus
 from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.api.routes.shoal_routes import CANARY_LIST
 from shoal.model.canary.records import CanaryMode, CanaryPhase, RequestCounts
-from shoal.model.errors import FailedPrecondition
 
 FAILED_PHASES = (CanaryPhase.ROLLED_BACK, CanaryPhase.ABORTED)
-
-
-async def list_canaries(client: Client, app: str) -> list[CanaryStatus] | None:
-    """Return each service's latest canary."""
-    # COMPAT(peer 0.2): None if the manager is older than 0.3.
-    return await get_if_served(client, CANARY_LIST.path(app=app), list[CanaryStatus])
-
-
-async def require_canaries(client: Client, app: str, feature: str) -> None:
-    """Raise on a manager without canaries, which lacks `feature`."""
-    if await list_canaries(client, app) is None:
-        raise FailedPrecondition(
-            f"{feature} needs Shoal 0.3, and the manager at {client.url} is older: upgrade it"
-            " with `shoal cluster upgrade`"
-        )
 
 
 async def print_running_canaries(
@@ -37,7 +20,7 @@ async def print_running_canaries(
     by_id = {service.id: service for service in services if service.canary}
     if not by_id:
         return
-    listed = await list_canaries(client, app) or ()
+    listed = await client.get(CANARY_LIST.path(app=app), list[CanaryStatus])
     canaries = [canary for canary in listed if canary.service_id in by_id]
     if not canaries:
         return

@@ -5,15 +5,13 @@ import re
 import shlex
 import sys
 from collections.abc import Sequence
-from contextlib import redirect_stdout, suppress
+from contextlib import redirect_stdout
 
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app, list_apps
 from shoal.cli.apps.job_runs import print_jobs, print_runs
 from shoal.cli.apps.listings import print_lag
 from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
-from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
@@ -91,7 +89,6 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     _print_versions(app, entries)
     if arguments.version:
-        await require_release(client, "0.7", "the reason of a version")
         _print_failure(entries[0])
     else:
         await _print_notes(client, app, entries)
@@ -121,7 +118,7 @@ async def _commit_without_version(
     client: Client, app: str, entries: Sequence[HistoryEntry]
 ) -> str:
     """Point to the log of a deploy from git that has failed early, as in its build."""
-    for source in await get_if_served(client, SOURCE_LIST.path(), list[SourceStatus]) or ():
+    for source in await client.get(SOURCE_LIST.path(), list[SourceStatus]):
         for branch in filter(None, (source.head, *source.reviews)):
             if branch.app != app or branch.state != BranchState.FAILED:
                 continue
@@ -137,11 +134,9 @@ async def _commit_without_version(
 
 async def _print_jobs(client: Client, app: str) -> None:
     """Print to standard error, because scripts read one line for each version."""
-    # COMPAT(peer 0.6): A manager before 0.7 answers 404, or 403 to a user who is no admin.
-    with suppress(NotFound, PermissionDenied):
-        if jobs := await client.get(APP_JOBS.path(app=app), list[JobRuns]):
-            with redirect_stdout(sys.stderr):
-                print_jobs(app, jobs, SystemClock().now())
+    if jobs := await client.get(APP_JOBS.path(app=app), list[JobRuns]):
+        with redirect_stdout(sys.stderr):
+            print_jobs(app, jobs, SystemClock().now())
 
 
 async def _may_be_job(client: Client, arguments: argparse.Namespace) -> bool:
@@ -155,7 +150,6 @@ async def _list_runs(client: Client, arguments: argparse.Namespace) -> int:
     app, _, name = (await qualified_name(client, arguments, arguments.app)).partition("/")
     if arguments.version or not name:
         raise InvalidArgument(f"name a job, as {app}/JOB, or a version, as `{app} VERSION`")
-    await require_release(client, "0.7", "the history of a job")
     query = {"job": service_key(name)}
     [job] = await client.get(APP_JOBS.path(app=app), list[JobRuns], query=query)
     if arguments.json:

@@ -1,7 +1,6 @@
 """Prints an app's newest rollout, whose result the user who started it may not have seen."""
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.apps.rollouts import RolloutStatus
@@ -11,9 +10,7 @@ from shoal.model.formats.wording import ago
 
 async def print_last_rollout(client: Client, app: str, service: str = "") -> None:
     """Say if it is running, held or has failed; with `service`, only what concerns that."""
-    rollout = await get_if_served(client, APP_ROLLOUT.path(app=app), RolloutStatus)
-    if rollout is None:
-        return
+    rollout = await client.get(APP_ROLLOUT.path(app=app), RolloutStatus)
     steps = [step for step in rollout.steps if service in ("", step.service)]
     if service and all(step.phase == "succeeded" for step in steps):
         return

@@ -5,7 +5,6 @@ import sys
 from collections.abc import Sequence
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.client.waiting import reminding
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
@@ -42,7 +41,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _run(client: Client, arguments: argparse.Namespace) -> int:
-    await require_release(client, "0.5", "`shoal outdated`")
     if arguments.daily:
         return await _set_daily(client, arguments)
     report = await _report(client, arguments)

@@ -4,7 +4,6 @@ import asyncio
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.stored_settings import stored_settings
 from shoal.cli.client.api import Client
 from shoal.cli.compose.discovery import locate
 from shoal.cli.compose.loading import load_project
@@ -48,8 +47,8 @@ class ProjectFolder:
         self.directory = self.found.directory
 
     async def load(self, client: Client) -> Project:
-        settings = await stored_settings(client, SETTINGS_REVEAL, self.found.name)
-        return await asyncio.to_thread(self.load_with, settings or SettingsList())
+        settings = await client.get(SETTINGS_REVEAL.path(app=self.found.name), SettingsList)
+        return await asyncio.to_thread(self.load_with, settings)
 
     def load_with(self, settings: SettingsList) -> Project:
         variables = {one.name: one for one in (*settings.variables, *settings.running)}

@@ -1,13 +1,11 @@
 """Implements the cluster interface of `shoal.common.deploy_checks` over the API."""
 
-from shoal.cli.apps.targets import app_status, service_spec
+from shoal.cli.apps.targets import service_spec
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, ServiceStatus
+from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.api.apps.probes import Probe
-from shoal.model.api.routes.history_routes import APP_HISTORY
 from shoal.model.api.routes.shoal_routes import (
-    APP_MARK_FAILED,
     CERTIFICATE_LIST,
     INGRESS_ENABLE,
     INGRESS_STATUS,
@@ -24,15 +22,6 @@ class RemoteCluster:
     def __init__(self, client: Client) -> None:
         self._client = client
         self.follower = Follower("shoal ingress status")
-
-    async def app_status(self, app: str) -> AppStatus:
-        return await app_status(self._client, app)
-
-    async def history(self, app: str) -> list[HistoryEntry]:
-        return await self._client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
-
-    async def mark_failed(self, app: str, version: int) -> None:
-        await self._client.send("POST", APP_MARK_FAILED.path(app=app, number=version))
 
     async def service_spec(self, service: ServiceStatus) -> ServiceSpec:
         return await service_spec(self._client, service)

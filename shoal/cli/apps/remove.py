@@ -8,7 +8,6 @@ from collections.abc import Iterator
 
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.progress.display import say
-from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import APP_QUIET_SECONDS
@@ -17,6 +16,8 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.aio.concurrent import alongside
 from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import AppRemoval, RemovalWait
+from shoal.model.api.apps.review_apps import ReviewStatus
+from shoal.model.api.routes.git_routes import REVIEW_LIST
 from shoal.model.api.routes.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVAL_WAIT, APP_REMOVE
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import counted
@@ -53,8 +54,6 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     app = await _app_to_remove(client, arguments)
     query = {"volumes": "1"} if arguments.volumes else {}
     plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval, query=query)
-    if arguments.volumes and set(plan.kept_volumes) - plan.volume_notes.keys():
-        raise FailedPrecondition(f"--volumes needs Shoal 0.3: upgrade {client.url}")
     for warning in plan.warnings:
         print(printable(f"warning: {warning}"), file=sys.stderr, flush=True)
     if not arguments.yes:
@@ -80,8 +79,7 @@ async def _explain(client: Client, app: str) -> None:
     try:
         wait = await client.get(APP_REMOVAL_WAIT.path(app=app), RemovalWait)
     except ClusterError:
-        # COMPAT(peer 0.6): A manager before 0.7 lacks the route. Any other error is also that
-        # of the removal, which reports it.
+        # The removal meets the same error, and reports it.
         wait = RemovalWait(reason="waiting for its tasks to stop")
     say(f"Still removing {app}: {wait.reason or 'deleting its objects and volumes'}")
     if wait.advice:
@@ -91,7 +89,7 @@ async def _explain(client: Client, app: str) -> None:
 async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
     if arguments.review is not None:
         app = await named_app(client, arguments, arguments.app)
-        for review in await list_reviews(client, app):
+        for review in await client.get(REVIEW_LIST.path(app=app), list[ReviewStatus]):
             if review.name == arguments.review:
                 return review.app
         raise NotFound(f"app {app} has no review app {arguments.review!r}: see `shoal app ls`")

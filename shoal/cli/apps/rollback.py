@@ -16,7 +16,6 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_skip_data_check
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import confirm_plan
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps.deploys import (
@@ -98,7 +97,6 @@ async def _confirmed(
 ) -> DataRollbackRequest:
     """Show what happens to the data, and return the request for exactly that."""
     client, path = rollout.client, APP_DATA_ROLLBACK_PLAN.path(app=rollout.app)
-    await require_release(client, "0.5", "--with-data")
     plan = await client.call("POST", path, DataRollbackPlan, body=request)
     lines = [
         f"Rollback of {rollout.app} with its data:",

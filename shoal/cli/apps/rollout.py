@@ -20,7 +20,8 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import seconds
-from shoal.common.deploy_checks.verification import needs_check, verify
+from shoal.common.deploy_checks.https import await_certificates
+from shoal.common.deploy_checks.verification import prepare_routing
 from shoal.model.api.apps.deploys import (
     DeployEvent,
     DeployRequest,
@@ -36,6 +37,7 @@ from shoal.model.api.routes.shoal_routes import (
     APP_SCALE,
     APP_STOP,
 )
+from shoal.model.apps.names import service_key
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskyChange
 from shoal.model.apps.warnings import comes_first, is_warning, warning_of
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
@@ -103,7 +105,6 @@ class RolloutClient:
     `confirmed` and `request_id` are those of the request; by default the ID is a new one.
     """
 
-    confirmation_advice = "Add --yes to accept all risks"
     login_advice = "`shoal registry login {registry} --username USER`"
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
@@ -130,30 +131,31 @@ class RolloutClient:
     ) -> Verdict:
         """Run the rollout and return its verdict.
 
-        The services in `names` (default: all) must respond.
+        `email` is for the certificates of the services in `names` (default: all).
         """
-        route = APP_DEPLOY if isinstance(request, DeployRequest) else APP_ROLLBACK
-        if isinstance(request, DeployRequest):
-            request = replace(request, email=email)
-        verdict = await self.follow(route, request, display)
-        return await self.verified(verdict, display, request.timeout, names, email)
+        if not isinstance(request, DeployRequest):
+            return await self.follow(APP_ROLLBACK, request, display)
+        verdict = await self.follow(APP_DEPLOY, replace(request, email=email), display)
+        if email and verdict.succeeded and not (verdict.is_held or verdict.is_verified):
+            with self._following(display) as follower:
+                await follower.repeat(
+                    partial(self._apply_email, email, verdict, names, display)
+                )
+        return verdict
 
-    async def verified(
-        self,
-        verdict: Verdict,
-        display: Display,
-        timeout: int = 0,
-        names: Collection[str] = (),
-        email: str = "",
-    ) -> Verdict:
-        """Check that the services respond, unless the verdict includes that."""
-        # COMPAT(peer 0.3): A manager or leader before 0.4 leaves the check to the client.
-        if not needs_check(verdict):
-            return verdict
+    async def _apply_email(
+        self, email: str, verdict: Verdict, names: Collection[str], display: Display
+    ) -> None:
+        """Give the ingress an address that the rollout has not used, or say why not.
+
+        A rollout uses none from a deployer, or from a request that joins it late.
+        """
+        wanted = set(map(service_key, names))
+        services = [s for s in verdict.status.services if not wanted or s.name in wanted]
         cluster = RemoteCluster(self.client)
-        step = partial(verify, cluster, verdict, display, timeout, names, email)
-        with self._following(display) as follower:
-            return await follower.repeat(step)
+        routing = await prepare_routing(cluster, services, display, email, is_new=False)
+        if routing.domains:
+            await await_certificates(cluster, routing.domains, display)
 
     async def follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         """Send a request that answers with `DeployEvent`s, and return its verdict."""
@@ -206,15 +208,9 @@ class RolloutClient:
                 return last.verdict
             if not rounds_left:
                 break
-            sent, self._is_asking = self.confirmed, True
+            self._is_asking = True
             await self.confirm_risks(last.unconfirmed, display)
             self._is_asking = False
-            if self.confirmed == sent:  # the same request would get the same answer
-                raise FailedPrecondition(
-                    f"nothing was changed: the manager at {self.client.url} does not recognize"
-                    " the confirmation of these risks, as happens before Shoal 0.6 if they name"
-                    f" another app. {self.confirmation_advice}"
-                )
         raise FailedPrecondition(
             "nothing was changed: the risks were different after each confirmation. Try again"
             " when nothing else changes the app"

@@ -29,8 +29,6 @@ from shoal.model.apps.names import service_name
 from shoal.model.errors import (
     ClusterError,
     InvalidArgument,
-    NotFound,
-    PermissionDenied,
     Unavailable,
 )
 from shoal.model.formats.json_names import FullJSON
@@ -173,15 +171,8 @@ def print_dependencies(
         print("", *dependency_lines(others), sep="\n")
 
 
-async def _node_dependencies(
-    client: Client, apps: Sequence[AppStatus]
-) -> list[NodeDependency] | None:
-    try:
-        found = await client.get(NODE_DEPENDENCIES.path(), list[NodeDependency])
-    except (NotFound, PermissionDenied):
-        # COMPAT(peer 0.3): A manager before 0.4 lacks the route, and keeps unknown routes for
-        # admins.
-        return None
+async def _node_dependencies(client: Client, apps: Sequence[AppStatus]) -> list[NodeDependency]:
+    found = await client.get(NODE_DEPENDENCIES.path(), list[NodeDependency])
     shown = {"", *(app.name for app in apps)}
     return [entry for entry in found if entry.app in shown]
 

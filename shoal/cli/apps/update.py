@@ -16,7 +16,6 @@ from shoal.cli.apps.rollout import (
 )
 from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps.deploys import Plan, UpdateRequest
 from shoal.model.api.routes.shoal_routes import APP_PLAN_UPDATE, APP_UPDATE
@@ -35,9 +34,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:
-    await require_release(client, "0.5", "`shoal update`")
-    if arguments.backup_wait:
-        await require_release(client, "0.7", "--backup-wait")
     app, services = await selected_services(client, arguments)
     current_result().app = app
     images = (service.image for service in (await app_status(client, app)).services)

@@ -73,9 +73,7 @@ async def _gather(client: Client, query: dict[str, str]) -> Entries:
     try:
         return await client.get(AUDIT_LOG.path(), Entries, query=query)
     except NotFound as error:
-        raise NotFound(
-            f"{client.url} keeps no audit log: it is not Shoal, or is an older version"
-        ) from error
+        raise NotFound(f"{client.url} keeps no audit log: it is not Shoal") from error
     except Unavailable:
         own = await client.get(HOST_AUDIT_LOG.path(), Entries, query=query)
         warning = "no manager responds on this node, so only this node's actions are shown"

@@ -111,8 +111,7 @@ async def _plan(
 
 async def _roll_out(rollout: RolloutClient) -> Verdict:
     with open_display(f"Deploying {rollout.app}", "auto") as display:
-        verdict = await rollout.follow(DEFINITION_RESTORE_FOLLOW, _NoBody(), display)
-        return await rollout.verified(verdict, display)
+        return await rollout.follow(DEFINITION_RESTORE_FOLLOW, _NoBody(), display)
 
 
 async def _finished(client: Client, status: RestoreStatus) -> RestoreStatus:

@@ -51,7 +51,6 @@ class SwarmState(SwarmJSON, frozen=True, kw_only=True):
     cluster: ClusterIdentity = ClusterIdentity()
     remote_managers: tuple[RemoteManager, ...] | None = None
     nodes: int = 0
-    # COMPAT(peer 0.3): Hosts before 0.4 send neither this nor `nodes_digest`.
     manager_contacts: Mapping[str, str] = field(default_factory=dict)
     nodes_digest: str = ""
 

@@ -16,10 +16,8 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import ssh_endpoint
 from shoal.cli.client.host_info import SwarmState, swarm_state
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.client.saved_clusters import SavedCluster, SavedLogin, SavedNode, update_cluster
 from shoal.model.api.routes.docker_routes import NODE_LIST
-from shoal.model.api.routes.shoal_routes import MESH_TOPOLOGY
 from shoal.model.errors import ClusterError
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.formats.json_names import SwarmJSON
@@ -31,7 +29,6 @@ _DNS_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]{0,252}")
 class _Part(SwarmJSON, frozen=True, kw_only=True):
     role: str = ""
     hostname: str = ""
-    addr: str = ""
 
 
 class _Node(SwarmJSON, frozen=True, kw_only=True):
@@ -40,7 +37,6 @@ class _Node(SwarmJSON, frozen=True, kw_only=True):
     id: str
     spec: _Part = _Part()
     description: _Part = _Part()
-    status: _Part = _Part()
 
     @property
     def is_manager(self) -> bool:
@@ -57,7 +53,6 @@ async def learn_nodes(client: Client, cluster: SavedCluster, state: SwarmState) 
     with suppress(ClusterError, TimeoutError):
         async with asyncio.timeout(_ANSWER_SECONDS):
             nodes = await client.get(NODE_LIST.path(), list[_Node])
-            addresses = state.manager_contacts or await _addresses(client, nodes)
         roles = {node.id: node.is_manager for node in nodes}
         # Another command may have saved a new node since the list was read.
         gone = {node.node_id for node in cluster.nodes} - roles.keys()
@@ -66,7 +61,7 @@ async def learn_nodes(client: Client, cluster: SavedCluster, state: SwarmState) 
             saved.nodes = [node for node in saved.nodes if node.node_id not in gone]
             for node in saved.nodes:
                 node.is_manager = roles.get(node.node_id, node.is_manager)
-            managers = _managers(nodes, addresses, client.url)
+            managers = _managers(nodes, state.manager_contacts, client.url)
             saved.learned = [node for node in managers if not saved.node(node.node_id)]
             saved.stamp = stamp
 
@@ -103,18 +98,6 @@ def _stamp(state: SwarmState) -> str:
     managers = sorted((peer.node_id, peer.addr) for peer in state.remote_managers or ())
     seen = managers, sorted(state.manager_contacts.items()), state.nodes, state.nodes_digest
     return hashlib.sha256(ascii(seen).encode()).hexdigest()[:16]
-
-
-async def _addresses(client: Client, nodes: Sequence[_Node]) -> dict[str, str]:
-    """Work out the nodes' addresses."""
-    # COMPAT(peer 0.3): A manager before 0.4 does not tell them.
-    from shoal.model.mesh import MeshTopology
-    from shoal.model.nodes.public_addresses import contact_address, public_addresses
-
-    if (mesh := await get_if_served(client, MESH_TOPOLOGY.path(), MeshTopology)) is None:
-        return {node.id: node.status.addr for node in nodes}
-    public = public_addresses(mesh.peers)
-    return {peer.node_id: contact_address(peer, public[peer.address]) for peer in mesh.peers}
 
 
 def _managers(

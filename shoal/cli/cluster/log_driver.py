@@ -5,7 +5,6 @@ import argparse
 import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import Swarm
 from shoal.cli.subcommands import Subcommands, add_command, set_action
@@ -76,11 +75,7 @@ def _with_defaults(name: str, options: dict[str, str]) -> LogDriver:
 
 
 async def _print_exceptions(client: Client) -> None:
-    status = await get_if_served(client, LOG_DRIVER_STATUS.path(), LogDriverStatus)
-    # COMPAT(peer 0.3): A manager before 0.4 lacks the route.
-    if status is None:
-        print("\nRunning tasks keep their log driver. This manager is too old to list them.")
-        return
+    status = await client.get(LOG_DRIVER_STATUS.path(), LogDriverStatus)
     outdated = (
         "These services get it when their tasks are replaced, as by `shoal app restart APP`:"
     )

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect, run_command
 from shoal.cli.client.earlier_state import check_not_refused, earlier_state_problem
 from shoal.cli.client.endpoint import Endpoint, SshEndpoint, ssh_endpoint
@@ -35,9 +35,8 @@ from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.error_text import printable
-from shoal.model.api.quorum import RECOVER_COMMAND, HostQuorum, ManagerContact
+from shoal.model.api.quorum import RECOVER_COMMAND
 from shoal.model.api.routes.docker_routes import SWARM_INIT, SWARM_SET_MANAGERS
-from shoal.model.api.routes.shoal_routes import HOST_QUORUM
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.spec.cluster import InitRequest, RemoteManagers
 
@@ -107,7 +106,8 @@ async def _recover(arguments: argparse.Namespace) -> int:
             await _continue_from_earlier_state(working, hosts, arguments)
             return 0
         views = await run_by_key(
-            (node_id, _view_of(host)) for node_id, host in managers.items()
+            (node_id, host.client.get(HOST_QUORUM.path(), HostQuorum))
+            for node_id, host in managers.items()
         )
         plan = survivors.choose(views, arguments.keep)
         kept = managers[plan.kept.node_id]
@@ -244,18 +244,6 @@ async def _reach(
 
 def _warn(text: str) -> None:
     print(printable(f"warning: {text}"), file=sys.stderr, flush=True)
-
-
-async def _view_of(host: _Host) -> HostQuorum:
-    own = ManagerContact(
-        node_id=host.state.node_id, name=host.name, responds=True, error="its Shoal is too old"
-    )
-    try:
-        return await host.client.get(HOST_QUORUM.path(), HostQuorum)
-    except UnknownRoute:
-        # COMPAT(peer 0.3): A host before 0.4 does not report on the other managers.
-        others = sorted(host.known_ids - {own.node_id})
-        return HostQuorum(managers=(own, *(ManagerContact(node_id=n, name=n) for n in others)))
 
 
 async def _confirm(lines: Sequence[str], kept: str, *, is_confirmed: bool) -> None:

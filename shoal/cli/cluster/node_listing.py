@@ -16,7 +16,7 @@ from shoal.model.api.live_state import ClusterRow, NodeRow, StateChange
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.problems import Problem
 from shoal.model.api.routes.shoal_routes import LIVE_STATE, MESH_STATUS
-from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
+from shoal.model.errors import Internal, PermissionDenied, Unavailable
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.mesh_health.findings import MeshFinding
 from shoal.model.mesh_health.pairs import FEW_PAIRS, round_trip_text, route_text
@@ -66,9 +66,7 @@ async def read_overview(client: Client) -> NodeOverview:
 async def _read_mesh(client: Client) -> MeshHealth | None:
     try:
         status = await client.get(MESH_STATUS.path(), MeshStatus, query={"mtu": "1"})
-    except (NotFound, PermissionDenied):
-        # COMPAT(peer 0.2): A manager before 0.3 refuses, as any does for a user limited to
-        # apps.
+    except PermissionDenied:  # a user who is limited to apps
         return None
     return health_of(status) if status.subnet else None
 

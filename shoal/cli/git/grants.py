@@ -5,15 +5,13 @@ import argparse
 from shoal.cli.apps.app_selection import add_app_argument, add_optional_app, app_name
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.registry import add_login_arguments, check_login, read_password
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps.git_grants import GrantsChange, GrantsStatus
-from shoal.model.api.apps.git_sources import SourceStatus
-from shoal.model.api.routes.git_routes import GRANT_CHANGE, GRANT_LIST, SOURCE_STATUS
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.api.routes.git_routes import GRANT_CHANGE, GRANT_LIST
+from shoal.model.errors import InvalidArgument
 from shoal.model.git.grant_names import parse_grant
 from shoal.model.git.grants import Grant, GrantKind, grant_command
 
@@ -108,10 +106,7 @@ def _named_grants(arguments: argparse.Namespace) -> tuple[Grant, ...]:
 
 
 async def _status(client: Client, app: str) -> GrantsStatus:
-    if status := await get_if_served(client, GRANT_LIST.path(app=app), GrantsStatus):
-        return status
-    await client.get(SOURCE_STATUS.path(app=app), SourceStatus)  # raises without a source
-    raise FailedPrecondition("grants and registry logins need Shoal 0.5: upgrade the managers")
+    return await client.get(GRANT_LIST.path(app=app), GrantsStatus)
 
 
 async def _change(client: Client, app: str, request: GrantsChange) -> None:

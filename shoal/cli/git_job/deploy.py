@@ -96,8 +96,6 @@ class _Rollout(RolloutClient):
     The end of a task that is not ready is only a warning, because a commit may correct it.
     """
 
-    confirmation_advice = "Upgrade all managers, or deploy this commit with `shoal deploy`"
-
     def __init__(self, client: Client, app: str, work: DeployCommit) -> None:
         super().__init__(client, app)
         self.request_id = work.request_id

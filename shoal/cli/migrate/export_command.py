@@ -15,7 +15,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import AppStatus
 from shoal.model.api.routes.history_routes import APP_DEPENDENCIES
 from shoal.model.api.routes.shoal_routes import APP_LIST
-from shoal.model.errors import FailedPrecondition, NotFound, PermissionDenied
+from shoal.model.errors import FailedPrecondition, PermissionDenied
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -86,12 +86,8 @@ async def _read_facts(client: Client, stacks: list[str]) -> AppFacts:
     )
 
 
-async def _dependencies(client: Client, app: str) -> dict[str, dict[str, str]] | None:
-    try:
-        return await client.get(APP_DEPENDENCIES.path(app=app), dict[str, dict[str, str]])
-    except (NotFound, PermissionDenied):
-        # COMPAT(peer 0.6): A manager before 0.7 lacks the route.
-        return None
+async def _dependencies(client: Client, app: str) -> dict[str, dict[str, str]]:
+    return await client.get(APP_DEPENDENCIES.path(app=app), dict[str, dict[str, str]])
 
 
 async def _refuse_masked(client: Client, inventory: Inventory, result: Export) -> None:

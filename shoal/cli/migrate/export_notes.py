@@ -48,12 +48,12 @@ class AppFacts(Struct, frozen=True, kw_only=True):
     """What a cluster knows about its services beyond their specs.
 
     Attributes:
-        depends_on: by app, each service's dependencies. None if the manager does not tell.
+        depends_on: by app, each service's dependencies.
         stopped: the IDs of the services that `shoal app stop` keeps without tasks.
         volumes: those of the connected node.
     """
 
-    depends_on: Mapping[str, Mapping[str, Mapping[str, str]] | None] = {}
+    depends_on: Mapping[str, Mapping[str, Mapping[str, str]]] = {}
     stopped: Set[str] = frozenset()
     volumes: Mapping[str, Volume] = {}
 
@@ -91,7 +91,7 @@ def _is_set(value: object, path: list[str]) -> bool:
 
 def _start_notes(cluster: Inventory, facts: AppFacts, service: Service) -> Iterator[str]:
     spec = service.spec
-    if waits := (facts.depends_on.get(app_of(spec.labels)) or {}).get(spec.name):
+    if waits := facts.depends_on.get(app_of(spec.labels), {}).get(spec.name):
         advice = "it must retry until they are ready"
         if restart_rule(spec).condition is RestartCondition.NONE:
             advice = "it gets only one attempt, so give it the restart condition on-failure"

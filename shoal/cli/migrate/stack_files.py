@@ -114,8 +114,6 @@ class _Writer:
             _declare_implied_networks(service, spec, document["networks"])
             found = service_notes(self._cluster, self._facts, by_name[spec.name])
             notes += [f"{spec.name}: {note}" for note in (*_to_old_format(service), *found)]
-        if self._facts.depends_on.get(stack, {}) is None:
-            notes.append(f"{stack}: any depends_on is left out: a Swarm starts all at once")
         if any("@" in image_of(spec) for spec in specs):
             notes.append(
                 f"{stack}: images are named by tag, which may point to a newer one now"

@@ -3,7 +3,7 @@
 import argparse
 from collections.abc import Mapping, Sequence
 
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes, set_labels
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.subcommands import Subcommands, add_command, set_action
@@ -89,13 +89,7 @@ def _parse(texts: Sequence[str], removed: Sequence[str]) -> dict[str, str]:
 
 async def _warnings(client: Client, node: Node, labels: Mapping[str, str]) -> Sequence[str]:
     path, body = NODE_LABEL_FORECAST.path(id=node.id), NodeLabels(labels=labels)
-    try:
-        return (await client.call("POST", path, LabelForecast, body=body)).warnings
-    except UnknownRoute:
-        # COMPAT(peer 0.3): A manager before 0.4 makes no forecast.
-        if node.spec.labels.items() <= labels.items():
-            return ()
-        return ("this manager's version cannot tell which services need the present labels",)
+    return (await client.call("POST", path, LabelForecast, body=body)).warnings
 
 
 def _print(nodes: Sequence[Node], *, as_json: bool) -> None:

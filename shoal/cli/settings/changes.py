@@ -9,16 +9,13 @@ from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import roll_out
-from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
-from shoal.cli.apps.stored_settings import stored_settings
 from shoal.cli.apps.targets import service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import Subcommands, add_command, add_subcommands
 from shoal.model.api.apps.settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.api.routes.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
-from shoal.model.errors import FailedPrecondition
 from shoal.model.git.reviews import SCOPE_SUFFIX, review_scope
 
 
@@ -56,11 +53,7 @@ def add_change_arguments(parser: argparse.ArgumentParser, service_help: str) -> 
 async def settings_owner(client: Client, arguments: argparse.Namespace) -> str:
     """Return the selected app, or with `--review` the name for its review apps."""
     app = await selected_app(client, arguments)
-    if not arguments.review:
-        return app
-    # COMPAT(peer 0.3): A manager before 0.4 gets a clear message.
-    await list_reviews(client, app)
-    return review_scope(app)
+    return review_scope(app) if arguments.review else app
 
 
 def owner_flags(owner: str) -> str:
@@ -72,8 +65,6 @@ def owner_flags(owner: str) -> str:
 async def send_change(client: Client, arguments: argparse.Namespace) -> int:
     """Send `arguments.change`, show its rollout, and return the exit status."""
     app = await settings_owner(client, arguments)
-    # COMPAT(peer 0.2): A manager before 0.3 gets a clear message.
-    await list_settings(client, app)
     change: VariablesChange | SecretsChange = replace(
         arguments.change,
         services=tuple(
@@ -89,12 +80,7 @@ async def send_change(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def list_settings(client: Client, app: str) -> SettingsList:
-    if (settings := await stored_settings(client, SETTINGS_LIST, app)) is None:
-        raise FailedPrecondition(
-            f"the manager at {client.url} is too old to store variables and secrets: upgrade it"
-            " with `shoal cluster upgrade`"
-        )
-    return settings
+    return await client.get(SETTINGS_LIST.path(app=app), SettingsList)
 
 
 def services_text(setting: Setting, *, is_review: bool = False) -> str:

@@ -9,7 +9,6 @@ from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.rollout import add_rollout_arguments
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.settings.changes import (
     add_app_command,
     add_change_arguments,
@@ -156,7 +155,6 @@ def _read_file(arguments: argparse.Namespace) -> None:
 
 
 async def _copy(client: Client, arguments: argparse.Namespace) -> int:
-    await require_release(client, "0.7", "`shoal env copy`")
     arguments.change = VariablesChange(copy_from=arguments.source)
     return await send_change(client, arguments)
 

@@ -32,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _run(client: Client, arguments: argparse.Namespace) -> int:
     app = named_app(arguments)
-    report = await fetch(client, "df", USAGE_DISK, DiskReport, app)
+    report = await fetch(client, USAGE_DISK, DiskReport, app)
     if arguments.json:
         print_json(report)
     else:

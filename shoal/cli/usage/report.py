@@ -7,7 +7,6 @@ from typing import TypeVar
 
 from shoal.cli.apps.app_selection import add_optional_app, app_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.client.waiting import answer_within
 from shoal.cli.tables import add_json_argument
 from shoal.common.error_text import printable
@@ -34,8 +33,7 @@ def named_app(arguments: argparse.Namespace) -> str:
     return str(next(iter(names), ""))
 
 
-async def fetch(client: Client, command: str, route: Route, kind: type[T], app: str) -> T:
-    await require_release(client, "0.7", f"`shoal {command}`")
+async def fetch(client: Client, route: Route, kind: type[T], app: str) -> T:
     async with answer_within(client.url):
         return await client.get(route.path(), kind, query={"app": app})
 

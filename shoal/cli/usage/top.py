@@ -31,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _run(client: Client, arguments: argparse.Namespace) -> int:
     app = named_app(arguments)
-    report = await fetch(client, "top", USAGE_LOAD, LoadReport, app)
+    report = await fetch(client, USAGE_LOAD, LoadReport, app)
     if arguments.sort == "memory":
         report = _by_memory(report)
     if arguments.json:

@@ -6,7 +6,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument, add_optional_app
-from shoal.cli.apps.canaries import FAILED_PHASES, require_canaries
+from shoal.cli.apps.canaries import FAILED_PHASES
 from shoal.cli.apps.history import version_number
 from shoal.cli.apps.progress.display import open_display
 from shoal.cli.apps.report import report
@@ -38,7 +38,6 @@ async def decide(route: Route, client: Client, arguments: argparse.Namespace) ->
     """Promote or abort the app's canaries, show the rollout, and return the exit status."""
     app = await named_app(client, arguments, arguments.app)
     promotes = route is CANARY_PROMOTE
-    await require_canaries(client, app, "shoal promote" if promotes else "shoal abort")
     # With the version, a request that is repeated after a reconnect cannot decide a newer one.
     running = (service.canary for service in (await app_status(client, app)).services)
     latest = max((canary.version for canary in running if canary), default=0)
@@ -49,7 +48,7 @@ async def decide(route: Route, client: Client, arguments: argparse.Namespace) ->
         title = f"Promoting {app}" if promotes else f"Aborting the canary of {app}"
         with open_display(title, arguments.progress) as display:
             verdict = await rollout.follow(route, decision, display)
-            return await rollout.verified(verdict, display) if promotes else aborted(verdict)
+            return verdict if promotes else aborted(verdict)
 
     return await report(rollout, work())
 

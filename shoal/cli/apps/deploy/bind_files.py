@@ -12,7 +12,6 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal import __version__
 from shoal.cli.apps.deploy.bind_file_notices import scan_notices
 from shoal.cli.apps.progress.display import Display
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
@@ -20,7 +19,7 @@ from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import (
     binds_folder_by_path,
@@ -138,16 +137,7 @@ class BindFiles:
         if not (binds or sources or binds_folder_by_path(project.document, project.directory)):
             return []
         path = APP_BINDS.path(app=project.name)
-        try:
-            return await self._client.call("POST", path, list[BindRoot], body=request)
-        except UnknownRoute as error:
-            # COMPAT(peer 0.2): A manager before 0.3 lacks the route.
-            if not sources:
-                return []
-            raise FailedPrecondition(
-                f"{self._client.url} runs an older Shoal, which cannot mount {sources[0]} from"
-                f" the project's folder: upgrade all nodes to {__version__}"
-            ) from error
+        return await self._client.call("POST", path, list[BindRoot], body=request)
 
     async def _hash(self, scan: Scan) -> None:
         parts = list(self._parts_of(scan))

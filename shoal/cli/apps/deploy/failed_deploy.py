@@ -21,9 +21,7 @@ async def note_failed_deploy(client: Client, app: str) -> None:
         async with asyncio.timeout(_SECONDS):
             await client.send("POST", APP_NOTE_FAILED_DEPLOY.path(app=quote(app, safe="")))
     except (NotFound, PermissionDenied, InvalidArgument):
-        # COMPAT(peer 0.3): A manager before 0.4, or an app that this user cannot roll back
-        # either.
-        return
+        return  # an app that this user cannot roll back either
     except (ClusterError, TimeoutError):
         say(
             "warning: the cluster was not told that this deploy failed. Check"

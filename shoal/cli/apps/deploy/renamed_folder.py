@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.client.api import Client
-from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.compose.origin import project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.stored_files import merged_digest
@@ -29,8 +28,7 @@ async def with_moved_apps(
     if project.is_review or written is None:  # a review app is meant to start without data
         return request
     path = APP_OTHER_FOLDERS.path(app=project.name)
-    # COMPAT(peer 0.6): A manager before 0.7 lacks the route, and the warning.
-    others = await get_if_served(client, path, list[OtherFolder]) or ()
+    others = await client.get(path, list[OtherFolder])
     # The manager compares files only if it has to: it reads those of every app.
     if not await asyncio.to_thread(any, (_is_gone(other.origin.directory) for other in others)):
         return request

@@ -1,7 +1,6 @@
 """Builds a deploy request from a project and the command line."""
 
 import asyncio
-import stat
 from collections.abc import Callable
 from typing import Any
 
@@ -12,7 +11,6 @@ from shoal.cli.apps.deploy.renamed_folder import with_moved_apps
 from shoal.cli.apps.registry_logins import credentials_for, credentials_for_domain
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import has_release, require_release
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
@@ -44,9 +42,7 @@ async def checked_request(
 ) -> DeployRequest:
     """Return the request for this manager, without built images and bind mounts yet."""
     request = await deploy_request(project, options, warn)
-    request = await with_moved_apps(client, project, request)
-    await check_file_support(client, request, warn)
-    return request
+    return await with_moved_apps(client, project, request)
 
 
 def publishes_exposed_ports(project: Project) -> bool:
@@ -134,31 +130,6 @@ async def with_traefik_login(
         return request
     logins = await credentials_for_domain(client, warn)
     return msgspec.structs.replace(request, credentials={**logins, **request.credentials})
-
-
-async def check_file_support(
-    client: Client, request: DeployRequest, warn: Callable[[str], None]
-) -> None:
-    """Refuse directories as secrets, and warn of lost owners, if the manager is too old."""
-    for section in ("secrets", "configs"):
-        for key, declared in request.document.get(section, {}).items():
-            is_sent = "file" in declared and not declared.get("external")
-            if is_sent and not request.files.get(declared["file"]):
-                await require_release(
-                    client, "0.6", f"{section}.{key}: an empty file or a directory"
-                )
-    private = [
-        path
-        for path, local in request.file_modes.items()
-        if local.owner is not None and not local.mode & stat.S_IROTH
-    ]
-    # COMPAT(peer 0.5): Managers before 0.6 ignore the files' owners.
-    if private and not await has_release(client, "0.6"):
-        warn(
-            f"warning: {client.url} runs a Shoal before 0.6, which mounts"
-            f" {first_names(private, 5)} as root's and readable for all. Upgrade the managers,"
-            " or set uid, gid and mode under the service's secrets."
-        )
 
 
 async def last_exposed_ports(client: Client, project: Project) -> list[str]:

@@ -18,10 +18,10 @@ from shoal.cli.apps.deploy.review_files import (
 )
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.project_folder import ProjectFolder
-from shoal.cli.apps.review_listing import lifetime, list_reviews
+from shoal.cli.apps.review_listing import lifetime
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.build.own_names import with_own_image_names
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.compose.project import Project
 from shoal.common.compose.defaults import used_resources
 from shoal.common.error_text import printable_lines
@@ -34,7 +34,7 @@ from shoal.model.apps.settings import configures_compose, secret_name
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.compose.interpolation import MissingVariable
 from shoal.model.compose.long_form import RESOURCE_KINDS
-from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied, causes_of
+from shoal.model.errors import ClusterError, InvalidArgument, causes_of
 from shoal.model.formats.wording import first_names
 from shoal.model.git.review_document import review_document, service_routes
 from shoal.model.git.reviews import REVIEW_HEADER, check_review_name, review_header
@@ -65,14 +65,7 @@ class ReviewDeploy:
         """Ask what the review app would be. The client's later requests are for it."""
         check_review_name(request.name)
         path = REVIEW_CLAIM.path(app=folder.name)
-        try:
-            plan = await client.call(
-                "POST", path, ReviewClaim, body=replace(request, dry_run=True)
-            )
-        except (UnknownRoute, PermissionDenied):
-            # COMPAT(peer 0.3): A manager before 0.4 gets a clear message.
-            await list_reviews(client, folder.name)
-            raise
+        plan = await client.call("POST", path, ReviewClaim, body=replace(request, dry_run=True))
         client.headers[REVIEW_HEADER] = review_header(folder.name, request.name)
         return cls(client, folder, request, plan)
 

@@ -42,7 +42,6 @@ class ClusterCopies:
         follower.patience, path = math.inf, RUNNING_COPIES.path()
         query = {"app": self._app}
         read = partial(self._client.call, "GET", path, list[RunningCopy], query=query)
-        # COMPAT(peer 0.6): A manager before 0.7 lacks the route.
         with suppress(ClusterError):
             while True:
                 self._show({_title(copy): copy for copy in await follower.poll(read)})

@@ -12,10 +12,9 @@ from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.targets import Replica, is_serving, qualified_service, target_name
 from shoal.cli.apps.tasks.live_replicas import best_replica, service_replicas
 from shoal.cli.apps.tasks.local_port import loopback_listeners
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.relay import RemoteConnection
-from shoal.cli.client.version_check import require_release
 from shoal.cli.subcommands import set_action
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.concurrent import run_all
@@ -64,7 +63,6 @@ def _ports(text: str) -> tuple[int, int]:
 
 
 async def _forward(client: Client, arguments: argparse.Namespace) -> int:
-    await require_release(client, "0.5", "`shoal forward`")
     name = await qualified_service(client, arguments, arguments.target)
     local, port = arguments.ports
     with loopback_listeners(local, port) as listeners:
@@ -100,14 +98,9 @@ class _Forwarder(TaskOwner):
 
     async def _open(self, replica: Replica) -> PortTunnel:
         path, stack = CONTAINER_FORWARD.path(id=replica.container_id), AsyncExitStack()
-        try:
-            reader, writer = await stack.enter_async_context(
-                self._client.hijack(path, query={"port": str(self._port)})
-            )
-        except UnknownRoute as error:
-            raise Unimplemented(
-                f"forwarding needs Shoal 0.5 on {replica.host}: run `shoal cluster upgrade`"
-            ) from error
+        reader, writer = await stack.enter_async_context(
+            self._client.hijack(path, query={"port": str(self._port)})
+        )
         stack.callback(writer.transport.abort)
         stack.callback(self._tunnels.pop, replica.task_id)
         remote = RemoteConnection.of(reader, writer)

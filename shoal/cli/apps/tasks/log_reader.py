@@ -1,21 +1,19 @@
 """Reads logs: through the search of all nodes, or one task's as `docker` does."""
 
 import re
-from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from shoal.cli.apps.targets import Replica, service_spec
-from shoal.cli.client.api import Client, Query
+from shoal.cli.client.api import Client
 from shoal.cli.client.json_lines import json_lines
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.api.missing_answers import LINES, MissingAnswer
 from shoal.model.api.routes.shoal_routes import LOG_SEARCH
-from shoal.model.errors import ErrorCode, InvalidArgument, Unavailable
+from shoal.model.errors import Unavailable
 from shoal.model.logs.search import MAX_LIMIT, LogPage
 
 _PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
@@ -56,48 +54,19 @@ async def search_logs(
     client: Client, query: Sequence[tuple[str, str]], after: str, *, follow: bool
 ) -> AsyncIterator[LogPage]:
     """Yield all matching lines by time, up to a page without `next`; then, maybe, new ones."""
-    words = [*query, ("whole", "1"), ("limit", str(MAX_LIMIT))]
-    if not follow:
-        asked = ""
-        # COMPAT(peer 0.3): A manager before 0.4 sends one page for each request.
-        while after != asked:
-            asked = after
-            async for page in _pages(client, [*words, ("after", asked)]):
-                after = page.next
-                yield page
-            if not after:
-                return
-    else:
-        try:
-            async for page in _pages(client, [*words, ("after", after), ("follow", "1")]):
-                yield page
-        except InvalidArgument as error:
-            if error.code != ErrorCode.FOLLOW_WITH_RANGE:
-                raise
-            async for page in _follow_on_old_manager(client, query, after):
-                yield page
-    raise Unavailable(f"the manager at {client.url} has stopped responding")
-
-
-async def _follow_on_old_manager(
-    client: Client, query: Sequence[tuple[str, str]], after: str
-) -> AsyncIterator[LogPage]:
-    # COMPAT(peer 0.3): Before 0.4, a follower begins with the last lines, of which some were
-    # read already.
-    async for page in search_logs(client, query, after, follow=False):
-        after = page.lines[-1].time if page.lines else after
-        yield page
-    async for page in _pages(client, [*query, ("limit", str(MAX_LIMIT)), ("follow", "1")]):
-        yield replace(page, lines=tuple(line for line in page.lines if line.time > after))
-
-
-async def _pages(client: Client, query: Query) -> AsyncGenerator[LogPage, None]:
+    words = [*query, ("whole", "1"), ("limit", str(MAX_LIMIT)), ("after", after)]
+    if follow:
+        words.append(("follow", "1"))
     async with (
-        client.stream("GET", LOG_SEARCH.path(), query=query) as chunks,
+        client.stream("GET", LOG_SEARCH.path(), query=words) as chunks,
         aclosing(json_lines(chunks, LogPage, silence=None)) as pages,
     ):
+        is_complete = False
         async for page in pages:
+            is_complete = not (follow or page.next)
             yield page
+    if not is_complete:
+        raise Unavailable(f"the manager at {client.url} has stopped responding")
 
 
 def _parse(line: bytes) -> LogLine:

@@ -81,9 +81,7 @@ async def _removed_source(client: Client, name: str, selected_app: str) -> LogSo
     """Return the removed app, service or replica of that name, if it has left any lines."""
     for source in _removed_meanings(name, selected_app):
         query = [*source.selection, ("ended", "1"), ("tail", "1")]
-        # COMPAT(peer 0.1): A manager of 0.1 answers 404, as any does if the app is hidden from
-        # this user.
-        with suppress(NotFound, PermissionDenied):
+        with suppress(NotFound, PermissionDenied):  # the app is hidden from this user
             pages = [page async for page in search_logs(client, query, "1", follow=False)]
             lines = (line for page in pages for line in page.lines)
             if any(source.replica.partition(".")[2] in ("", place_of(line)) for line in lines):

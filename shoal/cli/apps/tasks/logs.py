@@ -12,7 +12,6 @@ from shoal.cli.apps.tasks.log_printer import LogPrinter
 from shoal.cli.apps.tasks.log_sources import LogSource, find_source
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.tables import add_json_argument
 from shoal.cli.times import bound_for_query, parse_bound
 from shoal.common.clock import SystemClock
@@ -134,8 +133,6 @@ def _read_time(text: str, flag: str, now: datetime) -> int:
 
 
 async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
-    if arguments.lines_before or arguments.lines_after:
-        await require_release(client, "0.7", "printing context with -A, -B or -C")
     names = dict.fromkeys(arguments.target or [None])
     found = [await find_source(client, arguments, name) for name in names]
     if not (sources := [source for source in found if source is not None]):
