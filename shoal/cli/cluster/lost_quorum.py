@@ -35,8 +35,9 @@ from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.error_text import printable
-from shoal.model.api.quorum import RECOVER_COMMAND
+from shoal.model.api.quorum import RECOVER_COMMAND, HostQuorum
 from shoal.model.api.routes.docker_routes import SWARM_INIT, SWARM_SET_MANAGERS
+from shoal.model.api.routes.shoal_routes import HOST_QUORUM
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.spec.cluster import InitRequest, RemoteManagers
 
