@@ -1,4 +1,4 @@
-"""A floating IP of Shoal 0.4.0, while its nodes are upgraded one by one."""
+"""A floating IP of Shoal 0.4.0, whose cluster is upgraded directly."""
 
 import os
 from collections.abc import Iterator
@@ -14,7 +14,8 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan
 from tests.polling import eventually
 from tests.tools import tool
-from tests.upgrade.versions import TODAY, earlier
+from tests.upgrade.switching import upgrade_directly
+from tests.upgrade.versions import FOURTH, TODAY, earlier
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -24,11 +25,10 @@ NODES = ("w1", "m1", "w2")
 @pytest.fixture
 def lan(images: None) -> Iterator[Lan]:
     cluster = Cluster(f"u{os.getpid() % 100000}")
-    with earlier("5c4973fe") as old:
+    with earlier(FOURTH) as old:
         cluster.shoal = (str(old.shoal),)
         try:
             cluster.up(1, 2)
-            cluster.shoal = (str(TODAY.shoal),)
             cluster.load("demo-web-1")
             cluster.docker(
                 *("m1", "service", "create", "-d", "--no-resolve-image", "--name", "floating"),
@@ -36,12 +36,8 @@ def lan(images: None) -> Iterator[Lan]:
             )
             yield Lan(cluster, NODES)
         finally:
+            cluster.shoal = (str(TODAY.shoal),)
             cluster.sandbox("down")
-
-
-def upgrade(lan: Lan, node: str) -> None:
-    lan.cluster.sandbox("stop", node)
-    lan.cluster.sandbox("start", node)
 
 
 def following(lan: Lan) -> list[bool]:
@@ -62,9 +58,8 @@ def test_upgrade_leaves_a_working_address_in_place_and_repairs_a_broken_one(lan:
     if works:
         holder, before = lan.settled(), lan.cluster.containers_of(SERVICE)
         claims = lan.claims()
-    for node in NODES:
-        upgrade(lan, node)
-        lan.await_site()
+    upgrade_directly(lan.cluster)
+    lan.await_site()
     if works:
         assert lan.settled() == holder
         assert (lan.cluster.containers_of(SERVICE), lan.claims()) == (before, claims)

@@ -23,10 +23,9 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.programs.keepalived import find_keepalived
 from shoal.model.api.routes.shoal_routes import HOST_SELF_TEST
 from tests.e2e.cluster import ROOT, Cluster
-from tests.e2e.mesh_cluster import MeshCluster, running_mesh
+from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.polling import eventually
-from tests.upgrade.versions import earlier
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -234,22 +233,3 @@ def test_create_and_add_refuse_a_host_that_runs_no_container():
             containers.unlink()
             containers.mkdir()
         assert failures(hosts) == []
-
-
-@pytest.mark.release
-@needs_ssh_hosts
-def test_node_add_warns_in_a_cluster_of_a_release_without_self_test(monkeypatch):
-    hosts = MeshCluster(f"o{os.getpid() % 100000}")
-    with earlier("3bf87d54") as old:
-        hosts.shoal = (str(old.shoal),)
-        monkeypatch.setattr("tests.e2e.ssh_hosts.ROOT", old.python.parents[2])
-        try:
-            hosts.up(1, 1, "--mesh", "--bare")
-            with ssh_hosts(hosts.plan) as laptop:
-                created = laptop.run(str(old.shoal), "cluster", "create", "m1")
-                assert created.returncode == 0, created.stderr
-                said = laptop.shoal("node", "add", "w1")
-        finally:
-            hosts.sandbox("down")
-    assert "Shoal 0.3.0 has no self-test" in said
-    assert "Added w1 as a worker" in said

@@ -114,8 +114,6 @@ def unchanging_processes(hosts: Hosts) -> Processes:
 def needless_restarts(now: Round, before: Processes, after: Processes) -> Iterator[str]:
     for (host, name), pid in before.items():
         excused = now.powerless if name == "plain" else now.powerless | now.left
-        if now.runs_earlier_version and name != "plain":
-            excused |= now.unreachable
         if host not in excused and after.get((host, name)) != pid:
             yield f"{name} on {host} was ended without need"
 

@@ -21,7 +21,7 @@ from tests.faults.services import PORT
 from tests.faults.sick_faults import damaged_file, damaged_store, stalled_share, starved_cpu
 from tests.faults.symptoms import Symptom, reported_by
 from tests.polling import eventually
-from tests.upgrade.versions import FIRST
+from tests.upgrade.versions import RELEASES, SEVENTH
 
 
 def _lost(host: str) -> Symptom:
@@ -82,14 +82,11 @@ def _join_mesh(hosts: Hosts, host: str) -> str:
 
 def upgrade(now: Round) -> Iterator[None]:
     host = now.victim()
-    now.describe(f"{host} returns to {FIRST} and is upgraded")
-    now.runs_earlier_version = True
+    now.describe(f"{host} returns to {RELEASES[SEVENTH]} and is upgraded")
     link = now.hosts.scratch / host / EARLIER_VERSION
     link.symlink_to(now.hosts.earlier_version.shoal)
     now.hosts.sandbox("stop", host)
     now.hosts.sandbox("start", host)
-    state = now.hosts.run_directory(host).parent / "state"
-    shutil.rmtree(state / "overlay2")  # as "Back to 0.1" in docs/upgrade-from-older.md says
     yield
     link.unlink()
     now.hosts.sandbox("stop", host)
@@ -244,8 +241,7 @@ def crash_without_manager(now: Round) -> Iterator[None]:
     proxies = _containers(hosts, host, PROXY_SERVICE)
     for container in (*proxies, *_containers(hosts, host, SHOP, STAGING, STORE)):
         hosts.request(host, "POST", f"/containers/{container}/kill")
-    if not now.runs_earlier_version:
-        eventually(lambda: _containers(hosts, host, PROXY_SERVICE), proxies.__eq__, pause=0.5)
+    eventually(lambda: _containers(hosts, host, PROXY_SERVICE), proxies.__eq__, pause=0.5)
     yield
     hosts.sandbox("link", host, "up")
 
@@ -367,6 +363,4 @@ ALONE = frozenset({"damaged-store"})
 def unsuitable_faults(*, has_mesh: bool, has_nat: bool) -> dict[str, str]:
     """Return the faults that a sandbox cannot have, with the reason."""
     found = {} if has_nat else {"new-public-address": "needs --behind-nat"}
-    if has_mesh:
-        return found | {"upgrade": f"cannot be used with a mesh, which {FIRST} does not have"}
-    return found | {"lost-device": "needs --mesh"}
+    return found if has_mesh else found | {"lost-device": "needs --mesh"}

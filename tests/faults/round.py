@@ -13,7 +13,6 @@ class Round:
     Attributes:
         unreachable: hosts that the cluster may mark as down, and whose tasks may move.
         left: hosts that have left the cluster.
-        runs_earlier_version: whether a leader may be of the earlier version.
         powerless: hosts that lost power or were shut down, and so lost their containers.
         can_start_tasks: whether an update has no reason to lose replicas.
         failed_requests: what visitors of another host got during an orderly shutdown.
@@ -28,7 +27,6 @@ class Round:
         self.unreachable: set[str] = set()
         self.powerless: set[str] = set()
         self.left: set[str] = set()
-        self.runs_earlier_version = False
         self.can_start_tasks = True
         self.failed_requests: list[str] = []
         self.symptoms: list[Symptom] = []

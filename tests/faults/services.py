@@ -33,7 +33,7 @@ def witness_file(hosts: Hosts) -> Path:
 def start(hosts: Hosts) -> None:
     witness_file(hosts).touch()
     create = ["service", "create", "-d", "--restart-delay=1s", "--stop-grace-period=2s"]
-    create += ["--no-resolve-image"]  # the first release cannot find a loaded image by digest
+    create += ["--no-resolve-image"]
     hosts.docker("m1", "network", "create", "-d", "overlay", "inner")
     hosts.docker("m1", *create, "--name=steady", "--mode=global", "--network=inner",
                  f"--publish={PORT}:80", "demo/web:1")  # fmt: skip

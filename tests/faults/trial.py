@@ -76,9 +76,7 @@ class Trial:
         self.releases.check()
         if [FAULTS[name] for name in names] == [full_disk]:
             self.releases.check_not_condemned()
-        second_writers = self.renames.violations()
-        if not now.runs_earlier_version:  # its scheduler lacks the rule
-            _expect_none(second_writers)
+        _expect_none(self.renames.violations())
         self._await_convergence(with_apps=True)
         for symptom in now.symptoms if is_lasting else ():
             self._symptoms.await_end(symptom)
