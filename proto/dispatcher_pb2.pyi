@@ -305,19 +305,12 @@ class Register(_message.Message):
     REPORT_FIELD_NUMBER: _builtins.int
     APPLIED_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
-    SHARES_IMAGES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     MESH_FIELD_NUMBER: _builtins.int
     MERGES_PEERS_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
-    shares_images: _builtins.bool
-    """The host gets images from other hosts.
-    COMPAT(peer 0.1): Agents of 0.1 know registries only.
-    """
     merges_peers: _builtins.bool
-    """The agent reads a difference's peers and removed_peers.
-    COMPAT(peer 0.2): False from agents before 0.3.
-    """
+    """COMPAT(peer 0.7): Always true. Without it, a manager of 0.7 sends all peers with each change."""
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
@@ -335,16 +328,13 @@ class Register(_message.Message):
         """Only from hosts of a WireGuard mesh."""
 
     @_builtins.property
-    def machine(self) -> Global___MachineReport:
-        """COMPAT(peer 0.3): Agents before 0.4 send none."""
-
+    def machine(self) -> Global___MachineReport: ...
     def __init__(
         self,
         *,
         report: _types_pb2.NodeReport | None = ...,
         applied: _types_pb2.Stamp | None = ...,
         routes: _abc.Iterable[_builtins.str] | None = ...,
-        shares_images: _builtins.bool = ...,
         volumes: Global___VolumeReport | None = ...,
         mesh: _types_pb2.MeshReport | None = ...,
         merges_peers: _builtins.bool = ...,
@@ -352,7 +342,7 @@ class Register(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "merges_peers", b"merges_peers", "mesh", b"mesh", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "merges_peers", b"merges_peers", "mesh", b"mesh", "report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -392,9 +382,7 @@ Global___MachineReport: _TypeAlias = MachineReport  # noqa: Y015
 
 @_typing.final
 class VolumeReport(_message.Message):
-    """The host's named volumes.
-    COMPAT(peer 0.1): Agents of 0.1 send none.
-    """
+    """The host's named volumes."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -413,21 +401,15 @@ class VolumeReport(_message.Message):
         """On a file server or in memory."""
 
     @_builtins.property
-    def details(self) -> Global___VolumeDetails:
-        """COMPAT(peer 0.2): Agents before 0.3 send none."""
-
+    def details(self) -> Global___VolumeDetails: ...
     @_builtins.property
     def replication(self) -> _types_pb2.ReplicationReport: ...
     @_builtins.property
     def written(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The anonymous volumes that its tasks have written to.
-        COMPAT(peer 0.4): Agents before 0.5 send none.
-        """
+        """The anonymous volumes that its tasks have written to."""
 
     @_builtins.property
-    def histories(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.CopyHistory]:
-        """COMPAT(peer 0.5): Agents before 0.6 send none."""
-
+    def histories(self) -> _containers.RepeatedCompositeFieldContainer[_types_pb2.CopyHistory]: ...
     def __init__(
         self,
         *,
@@ -528,13 +510,9 @@ class Welcome(_message.Message):
     session_id: _builtins.str
     heartbeat_ns: _builtins.int
     version: _builtins.str
-    """The manager's version of Shoal.
-    COMPAT(peer 0.1): Managers of 0.1 send none.
-    """
+    """The manager's version of Shoal."""
     answers_shutdowns: _builtins.bool
-    """The manager sends ShutdownAnswer.
-    COMPAT(peer 0.3): False from managers before 0.4.
-    """
+    """COMPAT(peer 0.7): Always true. Without it, an agent of 0.7 does not wait for ShutdownAnswer."""
     def __init__(
         self,
         *,
@@ -596,9 +574,7 @@ class HeartbeatAck(_message.Message):
 
     TIME_FIELD_NUMBER: _builtins.int
     time: _builtins.float
-    """The manager's Unix time.
-    COMPAT(peer 0.4): Managers before 0.5 send none.
-    """
+    """The manager's Unix time."""
     def __init__(
         self,
         *,

@@ -103,7 +103,6 @@ class DispatcherServicer:
     def Wake(self, request, context):
         """Traefik on the calling node holds a request for a service that scales to zero. Answered once
         the service is not asleep; its task starts later. Idempotent.
-        COMPAT(peer 0.2): Managers before 0.3 lack this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -112,7 +111,6 @@ class DispatcherServicer:
     def AnnounceRestart(self, request, context):
         """The calling node's daemons stop, and its containers keep running. Answered once that is
         stored. Idempotent.
-        COMPAT(peer 0.5): Managers before 0.6 lack this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

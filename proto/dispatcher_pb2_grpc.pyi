@@ -48,12 +48,10 @@ class DispatcherStub:
     Wake: _grpc.UnaryUnaryMultiCallable[_dispatcher_pb2.WakeRequest, _dispatcher_pb2.WakeReply]
     """Traefik on the calling node holds a request for a service that scales to zero. Answered once
     the service is not asleep; its task starts later. Idempotent.
-    COMPAT(peer 0.2): Managers before 0.3 lack this call.
     """
     AnnounceRestart: _grpc.UnaryUnaryMultiCallable[_dispatcher_pb2.AnnounceRestartRequest, _dispatcher_pb2.AnnounceRestartReply]
     """The calling node's daemons stop, and its containers keep running. Answered once that is
     stored. Idempotent.
-    COMPAT(peer 0.5): Managers before 0.6 lack this call.
     """
 
 @_typing.type_check_only
@@ -76,12 +74,10 @@ class DispatcherAsyncStub(DispatcherStub):
     Wake: _aio.UnaryUnaryMultiCallable[_dispatcher_pb2.WakeRequest, _dispatcher_pb2.WakeReply]  # type: ignore[assignment]
     """Traefik on the calling node holds a request for a service that scales to zero. Answered once
     the service is not asleep; its task starts later. Idempotent.
-    COMPAT(peer 0.2): Managers before 0.3 lack this call.
     """
     AnnounceRestart: _aio.UnaryUnaryMultiCallable[_dispatcher_pb2.AnnounceRestartRequest, _dispatcher_pb2.AnnounceRestartReply]  # type: ignore[assignment]
     """The calling node's daemons stop, and its containers keep running. Answered once that is
     stored. Idempotent.
-    COMPAT(peer 0.5): Managers before 0.6 lack this call.
     """
 
 class DispatcherServicer(metaclass=_abc_1.ABCMeta):
@@ -131,7 +127,6 @@ class DispatcherServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_dispatcher_pb2.WakeReply, _abc.Awaitable[_dispatcher_pb2.WakeReply]]:
         """Traefik on the calling node holds a request for a service that scales to zero. Answered once
         the service is not asleep; its task starts later. Idempotent.
-        COMPAT(peer 0.2): Managers before 0.3 lack this call.
         """
 
     @_abc_1.abstractmethod
@@ -142,7 +137,6 @@ class DispatcherServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_dispatcher_pb2.AnnounceRestartReply, _abc.Awaitable[_dispatcher_pb2.AnnounceRestartReply]]:
         """The calling node's daemons stop, and its containers keep running. Answered once that is
         stored. Idempotent.
-        COMPAT(peer 0.5): Managers before 0.6 lack this call.
         """
 
 def add_DispatcherServicer_to_server(servicer: DispatcherServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -1892,7 +1892,7 @@ class Difference(_message.Message):
     def mesh_topology(self) -> Global___MeshTopology: ...
     @_builtins.property
     def peers(self) -> _containers.RepeatedCompositeFieldContainer[Global___Peer]:
-        """Instead of mesh, if only its peers changed and the agent registered with merges_peers."""
+        """Instead of mesh, if only its peers changed."""
 
     @_builtins.property
     def removed_peers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...

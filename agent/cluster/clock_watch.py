@@ -125,8 +125,6 @@ class ClockWatch:
         try:
             answer = await ask_time(manager, self._current.get(), report, challenge)
         except ClusterError as error:
-            # COMPAT(peer 0.4): A manager before 0.5 lacks the call, and is skipped like one
-            # that is down.
             _log.debug("clock not compared", manager=manager, reason=str(error))
             return None
         self._challenges[manager] = answer.challenge

@@ -387,9 +387,7 @@ class RunningNode:
 
     def _on_open(self, address: str, session: str) -> None:
         self._managers.succeeded(address)
-        # COMPAT(peer 0.3): A manager before 0.4 sends no answer to a shutdown.
-        gets_answers = self._session is not None and self._session.answers_shutdowns
-        self._shutdown.session_opened(gets_answers=gets_answers)
+        self._shutdown.session_opened()
         self._current_manager, self._had_session, self._error, self._denials = (
             address,
             True,

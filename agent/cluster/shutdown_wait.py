@@ -18,15 +18,13 @@ class ShutdownWait:
 
     def __init__(self) -> None:
         self._is_connected = False
-        self._gets_answers = False
         self._may_stop = False
         self._lost_at = monotonic()
         self._answered_at = float("-inf")
         self._changed = asyncio.Event()
 
-    def session_opened(self, *, gets_answers: bool) -> None:
-        self._is_connected, self._gets_answers = True, gets_answers
-        self._changed.set()
+    def session_opened(self) -> None:
+        self._is_connected = True
 
     def session_ended(self) -> None:
         if self._is_connected:
@@ -41,8 +39,6 @@ class ShutdownWait:
         limit = monotonic() + at_most
         heard_at = monotonic() if self._is_connected else self._lost_at
         while not self._may_stop:
-            if self._is_connected and not self._gets_answers:
-                return _ending("the manager's version moves no tasks")
             silent_at = max(heard_at, self._answered_at) + SILENCE_SECONDS
             if (seconds := min(limit, silent_at) - monotonic()) <= 0:
                 return silent_at < limit and _ending("no manager has a quorum")

@@ -16,7 +16,7 @@ class RestartCounts:
         self._counts: dict[str, tuple[int, float]] = {}  # with the time of the last restart
 
     def task_ended(self, task: AssignedTask, *, failed: bool) -> None:
-        condition = task.restart_condition or RestartCondition.ON_FAILURE
+        condition = task.restart_condition
         if condition == RestartCondition.ANY or (failed and condition != RestartCondition.NONE):
             count, _ = self._counts.get(task.service_name, (0, 0))
             self._counts[task.service_name] = count + 1, monotonic()

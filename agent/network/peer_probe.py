@@ -17,7 +17,6 @@ from agent.network.nftables.host_table import PROBE_PORT
 from agent.network.path_quality import PathQuality
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
-from shoal.common.linux import ping
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
@@ -26,7 +25,6 @@ _RETRY_SECONDS = 3.0
 _ROUNDS_BETWEEN_FULL_PROBES = 10
 _NEIGHBOURS = 12
 _JOIN_SECONDS, _SUBNET_SECONDS, _JOIN_ATTEMPT_SECONDS = 15.0, 2.0, 0.1
-_PING_BYTES = 64
 
 
 class PeerProbe:
@@ -76,11 +74,6 @@ class PeerProbe:
             if await _answering(peers, seconds) or (not peers and waited > _SUBNET_SECONDS):
                 return
             if network is not None and peers and waited > _JOIN_SECONDS:
-                # COMPAT(peer 0.2): Before version 0.3, a peer's firewall may drop the probe but
-                # let pings pass.
-                address = gateway_of(peers[0].subnet)
-                if await asyncio.to_thread(ping.answers, address, _PING_BYTES):
-                    return
                 raise Unavailable(_join_failure(network, peers[0]))
             await asyncio.sleep(_JOIN_ATTEMPT_SECONDS)
             seconds = min(2 * seconds, 1.0)

@@ -324,8 +324,7 @@ class AssignmentSender:
         )
         if change is None:
             return messages
-        # COMPAT(peer 0.2): An agent before 0.3 needs the whole list of peers.
-        if session.last_sent is not None and session.merges_peers:
+        if session.last_sent is not None:
             change = with_peer_changes(change, session.last_sent.mesh)
         session.last_sent = current
         session.sequence = 0 if is_complete else session.sequence

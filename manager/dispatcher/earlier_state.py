@@ -76,8 +76,8 @@ class StampCheck:
 
     async def _was_lost_at(self, node: NodeID, revision: int) -> bool:
         """Whether the node had no session at a revision, and has not been connected since."""
-        # COMPAT(peer 0.5): Other managers may be older than 0.6, and stamp assignments before
-        # their memory shows the session. So only a single manager asks.
+        # COMPAT(stored 0.5): A node may have saved a stamp that a lagging manager before 0.6
+        # made before its memory showed the session. So only a single manager asks.
         known = self._memory.node(node)
         if known is None or known.lost_since is None or len(managers_in(self._memory)) > 1:
             return False

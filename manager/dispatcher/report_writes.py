@@ -33,27 +33,21 @@ def report_writes(  # noqa: PLR0913 - the parts of one message
     volumes: HostVolumes | None,
     mesh: MeshReport | None,
     machine: MachineReport | None,
-    *,
-    shares_images: bool,
 ) -> list[Put]:
     return [
-        *_description_writes(node, report, routes, shares_images, volumes),
+        *_description_writes(node, report, routes, volumes),
         *_mesh_writes(view, node, mesh),
         *_replication_writes(view, node, volumes),
         *_history_writes(view, node, volumes),
-        *_machine_writes(view, node, session, machine),
+        *_machine_writes(node, session, machine),
     ]
 
 
 def _description_writes(
-    node: NodeID,
-    report: NodeReport,
-    routes: Sequence[str],
-    shares_images: bool,
-    volumes: HostVolumes | None,
+    node: NodeID, report: NodeReport, routes: Sequence[str], volumes: HostVolumes | None
 ) -> list[Put]:
     """Return the writes that store a node's description, routes and volumes."""
-    known = RoutesRecord(routes=tuple(filter(is_subnet, routes)), shares_images=shares_images)
+    known = RoutesRecord(routes=tuple(filter(is_subnet, routes)))
     writes = [
         Put(describe_key(node).encode(), encode(report)),
         Put(routes_key(node).encode(), encode(known)),
@@ -80,9 +74,7 @@ def _mesh_writes(view: View, node: NodeID, report: MeshReport | None) -> list[Pu
 
 def _replication_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
     """Return the write of a node's replication report."""
-    # COMPAT(peer 0.2): The report of an agent that was downgraded below 0.3 is emptied.
-    report = volumes.replication if volumes is not None else None
-    if report is None and view.keyed(NodeReplication, node) is None:
+    if volumes is None or (report := volumes.replication) is None:
         return []
     cluster = view.cluster()
     incarnation = cluster.incarnation if cluster is not None else 0
@@ -101,14 +93,11 @@ def _history_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> li
     return [_put(updated_histories(known, volumes.replication, volumes.histories))]
 
 
-def _machine_writes(
-    view: View, node: NodeID, session: str, report: MachineReport | None
-) -> list[Put]:
+def _machine_writes(node: NodeID, session: str, report: MachineReport | None) -> list[Put]:
     """Return the write of a node's machine report."""
-    # COMPAT(peer 0.3): The report of an agent that was downgraded below 0.4 is emptied.
-    if report is None and view.keyed(NodeMachine, node) is None:
+    if report is None:
         return []
-    session = session if report is not None and report.is_shutting_down else ""
+    session = session if report.is_shutting_down else ""
     record = NodeMachine(id=NodeMachine.id_for(node), report=report, session=session)
     return [_put(record)]
 

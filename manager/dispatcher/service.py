@@ -194,19 +194,16 @@ class Dispatcher(DispatcherServicer):
                 first = await anext(requests)
                 if first.WhichOneof("said") != "register":
                     raise InvalidArgument("a session begins with Register", field="register")
-                session = await self._sessions.register(
+                return await self._sessions.register(
                     node,
                     from_message(first.register.report, NodeReport),
                     from_message(first.register.applied, Stamp),
                     first.register.routes,
-                    shares_images=first.register.shares_images,
                     volumes=volumes_in(first.register),
                     mesh=mesh_report_in(first.register),
                     machine=machine_in(first.register),
                     source=source,
                 )
-                session.merges_peers = first.register.merges_peers
-                return session
         except StopAsyncIteration as error:
             raise InvalidArgument(
                 "the stream ended before Register", field="register"

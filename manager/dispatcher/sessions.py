@@ -70,8 +70,6 @@ class AgentSession:
     Attributes:
         applied: the assignment version that the agent had at registration, from any manager.
         boot_id: of the agent's machine.
-        shares_images: the agent gets images from other hosts.
-        merges_peers: the agent accepts changed peers instead of the whole list.
         reported: the store writes for the node's last description, to skip unchanged ones.
         last_sent: the last assignments that were sent.
         stale: whether the assignments may have changed since.
@@ -87,10 +85,7 @@ class AgentSession:
         self.revision = revision
         self.last_heard = heard
         self.applied: Stamp | None = None
-        # COMPAT(peer 0.3): Empty for an agent before 0.4.
         self.boot_id = ""
-        self.shares_images = False
-        self.merges_peers = False
         self.reported: Sequence[Put] = ()
         self.last_sent: Assignments | None = None
         self.sequence = 0
@@ -199,7 +194,6 @@ class Sessions:
         applied: Stamp,
         routes: Sequence[str] = (),
         *,
-        shares_images: bool = False,
         volumes: HostVolumes | None = None,
         mesh: MeshReport | None = None,
         machine: MachineReport | None = None,
@@ -225,22 +219,13 @@ class Sessions:
         try:
             identity = self._ids.new()
             writes = report_writes(
-                self._memory,
-                node,
-                identity,
-                report,
-                routes,
-                volumes,
-                mesh,
-                machine,
-                shares_images=shares_images,
+                self._memory, node, identity, report, routes, volumes, mesh, machine
             )
             session = await self._open_session(node, identity, writes, lease)
             session.note_machine(machine)
             session.reported = writes
             session.applied = applied
             session.boot_id = caller.boot_id
-            session.shares_images = shares_images
             return session
         finally:
             self._opening[node] -= 1
@@ -301,15 +286,7 @@ class Sessions:
     ) -> None:
         """Store a changed node description, unless the node has a newer session."""
         writes = report_writes(
-            self._memory,
-            session.node,
-            session.id,
-            report,
-            routes,
-            volumes,
-            mesh,
-            machine,
-            shares_images=session.shares_images,
+            self._memory, session.node, session.id, report, routes, volumes, mesh, machine
         )
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),

@@ -32,14 +32,12 @@ async def answer_shutdown(
     released_at: float | None = None
     while True:
         await sessions.catch_up()
-        # COMPAT(peer 0.3): A leader before 0.4 moves no tasks at a shutdown, so the node need
-        # not wait.
-        may_stop = memory.leader is not None and not memory.leader_runs_shutdowns
+        may_stop = False
         if _is_released(memory, session.node):
             released_at = released_at or monotonic()
             stopping = (task for task in memory.tasks_of_node(session.node) if not task.wanted)
             is_drained = all(map(draining.drained, stopping))
-            may_stop |= is_drained or monotonic() >= released_at + DRAIN_SECONDS
+            may_stop = is_drained or monotonic() >= released_at + DRAIN_SECONDS
         answer = dispatcher_pb2.ShutdownAnswer(may_stop=may_stop)
         await write(dispatcher_pb2.ManagerMessage(shutdown_answer=answer))
         await asyncio.sleep(ANSWER_SECONDS)

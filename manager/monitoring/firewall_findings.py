@@ -18,10 +18,7 @@ _MAX_NODES = 8
 
 
 class FirewallFindings:
-    """The last findings of each suspected node.
-
-    COMPAT(peer 0.5): Nodes before 0.6 have none.
-    """
+    """The last findings of each suspected node."""
 
     def __init__(self, view: View, ask: AskAgent) -> None:
         self._view = view

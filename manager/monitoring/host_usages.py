@@ -22,7 +22,6 @@ from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.objects import NodeSession
 
-_OLD_AGENT_SECONDS = 30.0
 _LONG_SILENCE_SECONDS = 15.0
 
 
@@ -30,8 +29,6 @@ class HostUsages:
     """The latest usage report of each node.
 
     `long_silent` holds nodes that have not responded for longer than an agent restart takes.
-
-    COMPAT(peer 0.1): Agents of 0.1 report none.
     """
 
     def __init__(self, view: View, agents: AgentConnector) -> None:
@@ -97,19 +94,16 @@ class HostUsages:
 
     async def follow(self) -> None:
         """Keep the usage reports current until cancelled."""
+        target = f"{HOST_USAGE.path()}?follow=1"
         readers: dict[NodeID, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:
                 for node in self._hosts_to_read():
                     if node not in readers or readers[node].done():
-                        readers[node] = group.create_task(self._follow(node), name="host usage")
+                        reading = self._read(node, target)
+                        readers[node] = group.create_task(reading, name="host usage")
                         await asyncio.sleep(0)
                 await asyncio.sleep(USAGE_SECONDS)
-
-    async def _follow(self, node: NodeID) -> None:
-        await self._read(node, f"{HOST_USAGE.path()}?follow=1")
-        if node not in self.silent and node not in self.usages:
-            await asyncio.sleep(_OLD_AGENT_SECONDS)
 
     async def _read(self, node: NodeID, target: str) -> None:
         try:
@@ -117,11 +111,6 @@ class HostUsages:
                 async with awake_timeout(USAGE_SECONDS):
                     sending = agent_client(self._agents, node).send(Request("GET", target))
                     response = await stack.enter_async_context(sending)
-                # COMPAT(peer 0.1): An agent of 0.1 lacks the route.
-                if 400 <= response.status < 500:
-                    self.usages.pop(node, None)
-                    self._note_answer(node)
-                    return
                 lines = response.lines()
                 line = await _next_line(lines, USAGE_SECONDS) if response.status == 200 else b""
                 if not line:

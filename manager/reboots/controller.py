@@ -13,14 +13,12 @@ from manager.nodes.membership.upgrade.restart_lock import RebootTurn
 from manager.reboots import schedule, turns
 from manager.reboots.obstacles import is_up
 from manager.reboots.requests import ended
-from manager.state.capabilities import has_capability
 from manager.state.view import managers_in
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.stalls import awake_time, awake_timeout
 from shoal.common.clock import Clock
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import IdSource, NodeID
@@ -41,7 +39,7 @@ _log = structlog.get_logger(__name__)
 POLL_SECONDS = 0.5
 ORDER_SECONDS = 10.0
 RETRY_SECONDS = 3.0
-"""The pause before an agent is asked again, or gets an order that it has refused."""
+"""The pause before an agent is asked again, or gets an order that it has not confirmed."""
 LATE_ORDER_SECONDS = 60.0
 """How long a node stays marked after a queue has ended, if an order may be on its way."""
 _NEW_LEADER_SECONDS = 30.0
@@ -132,7 +130,7 @@ class RollingReboots:
         if awake_time() < due:
             return what
         node = self._memory.node(entry.node_id)
-        if node is None or not is_up(node) or not self._checks_machine(node.id):
+        if node is None or not is_up(node):
             return ""
         try:
             async with awake_timeout(ORDER_SECONDS):
@@ -142,12 +140,6 @@ class RollingReboots:
             what = f"node {entry.name} to say whether it can reboot ({_reason(error)})"
         self._obstacles = {node.id: (awake_time() + RETRY_SECONDS, what)}
         return what
-
-    def _checks_machine(self, node_id: NodeID) -> bool:
-        """Whether a node looks for dpkg, and tells refusals that pass from lasting ones."""
-        node = self._memory.node(node_id)
-        # COMPAT(peer 0.4): Nodes before 0.5 do neither.
-        return node is not None and has_capability(self._memory, node, Capability.REBOOT_CHECK)
 
     async def _silent_managers(self) -> set[NodeID]:
         probes = await run_by_key(
@@ -173,15 +165,11 @@ class RollingReboots:
         try:
             async with awake_timeout(ORDER_SECONDS):
                 await self._tools.send_order(entry.node_id, entry.boot_id)
-        except (FailedPrecondition, Unavailable, TimeoutError) as error:
-            if isinstance(error, FailedPrecondition) and self._checks_machine(entry.node_id):
-                why = f"{entry.name} cannot reboot: {error}"
-                await self._stop_after_refusal(queue, entry, why)
-            else:
-                self._order_error, self._order_due = (
-                    _reason(error),
-                    awake_time() + RETRY_SECONDS,
-                )
+        except FailedPrecondition as error:
+            await self._stop_after_refusal(queue, entry, f"{entry.name} cannot reboot: {error}")
+        except (Unavailable, TimeoutError) as error:
+            self._order_error = _reason(error)
+            self._order_due = awake_time() + RETRY_SECONDS
         else:
             _log.info("reboot ordered", node=entry.name)
             was_delayed = bool(self._order_error)

@@ -8,10 +8,8 @@ from msgspec.structs import replace
 from manager.operations.lookup import find_node
 from manager.orchestration.services.cron_jobs import why_no_schedule
 from manager.orchestration.tasks.cron_schedules import next_run
-from manager.state.capabilities import has_capability
 from manager.state.view import View, incarnation_of, machine_of
 from shoal.model.api.reboots import RebootRequest
-from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.nodes.reboots import (
@@ -65,14 +63,7 @@ def chosen_nodes(
 
 
 def refusal(view: View, nodes: Sequence[Node]) -> str:
-    """Return why these nodes must not be rebooted, or "". Any manager may come to lead."""
-    needed = Capability.ROLLING_REBOOT
-    managers = [node for node in view.nodes() if node.manager is not None]
-    if old := {n.name for n in (*managers, *nodes) if not has_capability(view, n, needed)}:
-        return (
-            f"{needed.wording} needs Shoal {needed.since} on these nodes and on all managers:"
-            f" upgrade {', '.join(sorted(old))}"
-        )
+    """Return why these nodes must not be rebooted, or ""."""
     cluster = view.cluster()
     locked = [node.name for node in nodes if node.manager is not None]
     if locked and cluster is not None and cluster.spec.encryption_config.auto_lock_managers:

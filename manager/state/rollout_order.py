@@ -26,7 +26,7 @@ def running_order(view: View, app: str) -> RunningOrder | None:
     """Return None unless the app has a running rollout with a record of its order."""
     if not app or (record := view.keyed(RolloutOrder, app)) is None:
         return None
-    # COMPAT(peer 0.6): A leader before 0.7 ends a rollout without deleting the record.
+    # COMPAT(stored 0.6): A leader before 0.7 ended a rollout without deleting the record.
     rollout = view.keyed(AppRollout, app)
     if rollout is None or not rollout.is_running or rollout.uid != record.rollout:
         return None

@@ -1,8 +1,8 @@
 """Reads the marks that the leader leaves on the tasks of a slot. Pure.
 
-A stored task has no field for its part in a replacement, and leaders of earlier releases must
-be able to continue one. So a few texts of `Task.reason` have a meaning, and only this module
-reads them. `manager.orchestration.slots` writes them, and derives a slot's state from them.
+A stored task has no field for its part in a replacement. Instead, a few texts of `Task.reason`
+have a meaning, and only this module reads them. `manager.orchestration.slots` writes them, and
+derives a slot's state from them.
 """
 
 from manager.state.view import View
@@ -40,7 +40,6 @@ def had_ended(task: Task) -> bool:
 
 def stays_ended(task: Task) -> bool:
     """Whether only a command fills the task's slot again, whatever its restart policy says."""
-    # COMPAT(peer 0.6): A leader before 0.7 fills it at once.
     return not task.wanted and _mark(task) in (Why.EXITED_BESIDE_OTHERS, Why.DEPLOY_GAVE_UP)
 
 

@@ -262,7 +262,6 @@ def is_returning(node: Node) -> bool:
 
 def machine_of(view: View, node: NodeID) -> MachineReport | None:
     """Return a node's last report about its machine, if any."""
-    # COMPAT(peer 0.3): None for a node before 0.4.
     record = view.keyed(NodeMachine, node)
     return record.report if record is not None else None
 

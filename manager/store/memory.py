@@ -111,7 +111,6 @@ class Memory(Tables):
         # COMPAT(peer 0.2): True under a leader before 0.3.
         self.has_old_leader = False
         """Whether the leader is of a version that ignores stored rollouts."""
-        self.leader_runs_shutdowns = False
         self._usages: dict[NodeID, StoreUsage] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self.unreadable = ""
@@ -233,7 +232,6 @@ class Memory(Tables):
         """Set the leader. Call this before applying the revision that changed it."""
         self._leader = None if leader is None else NodeID(leader.candidate.id)
         self.has_old_leader = leader is not None and not leader.candidate.runs_rollouts
-        self.leader_runs_shutdowns = leader is not None and leader.candidate.runs_shutdowns
         self._epoch = max(self._epoch, 0 if leader is None else leader.epoch)
 
     def set_usage(self, manager: NodeID, usage: StoreUsage | None) -> None:

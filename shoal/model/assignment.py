@@ -51,7 +51,6 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     host_address: str = ""
     in_update: bool = False
     listens_within: int = 0
-    # COMPAT(peer 0.6): Agents before 0.7 know only `listens_within`; later ones prefer these.
     expected: tuple[int, ...] = ()
     expected_within: int = 0
     shares_network: bool = False
@@ -120,9 +119,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     host_network: bool = False
     run_options: Mapping[str, str] = field(default_factory=dict)
     routed: bool = False
-    # COMPAT(peer 0.1): Managers of 0.1 send none.
     restart_condition: str = ""
-    # COMPAT(peer 0.2): Managers before 0.3 send none.
     routed_ports: RoutedPorts | None = None
     is_last: bool = False
     namespace_owners: Mapping[str, str] = field(default_factory=dict)
@@ -316,7 +313,6 @@ class ManagerAddress(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     node_id: NodeID
     address: str
-    # COMPAT(peer 0.3): Managers before 0.4 do not send it.
     hostname: str = ""
 
 
@@ -355,10 +351,7 @@ class OutdatedVolume(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class AssignedVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """This node's claimed, outdated and replicated volumes.
-
-    COMPAT(peer 0.2): Managers before 0.3 send none.
-    """
+    """This node's claimed, outdated and replicated volumes."""
 
     claimed: tuple[ClaimedVolume, ...] = ()
     outdated: tuple[OutdatedVolume, ...] = ()

@@ -45,15 +45,13 @@ class NodeMachine(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A node's last report about its machine, keyed by node id.
 
     Attributes:
-        report: None after a downgrade.
-        session: the session that reported a shutdown.
+        session: the session that reported a shutdown. The report counts for no other one.
     """
 
     table = "node-machines"
 
+    # COMPAT(stored 0.7): None if the node's agent had been downgraded below 0.4.
     report: MachineReport | None = None
-    # COMPAT(peer 0.3): Managers before 0.4 open sessions without writing this record, and its
-    # report must not count for those.
     session: str = ""
 
 

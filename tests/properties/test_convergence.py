@@ -9,7 +9,6 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import Service, Task
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.spec.service import (
@@ -30,7 +29,6 @@ from tests.builders import (
     make_resources,
     make_service,
     make_spec,
-    with_plugins,
 )
 from tests.properties.world import World, never
 
@@ -99,9 +97,7 @@ class Story:
         self.unfair = True
         self.world.put(make_cluster())
         for number in range(1, NODES + 1):
-            node = make_node(f"n{number}", subnet=f"10.128.{number}.0/24")
-            is_older = number == NODES  # an update stops its tasks before it has the image
-            self.world.put(node if is_older else with_plugins(node, OWN_CAPABILITIES))
+            self.world.put(make_node(f"n{number}", subnet=f"10.128.{number}.0/24"))
         self.world.put(make_service("s1", spec))
 
     def _fails(self, task: Task) -> bool:

@@ -249,11 +249,14 @@ def test_third_spec_replaces_both_tasks(old: str, new: str) -> None:
 
 
 @every_pair
-def test_changing_the_order_to_stop_first_stops_the_old_task(old: str, new: str) -> None:
+def test_change_to_stop_first_stops_the_old_task_once_its_successor_has_a_node(
+    old: str, new: str
+) -> None:
     slot = Slot(old, new)
     slot.ask(replace(slot.service.spec, update_config=replace(START_FIRST, order="stop-first")))
-    slot.rest(serves=new == "running")
-    assert all(image_of(task) != GOOD for task in slot.wanted())
+    is_kept = (old, new) == ("running", "pending")
+    slot.rest(serves=new == "running" or is_kept)
+    assert any(image_of(task) == GOOD for task in slot.wanted()) is is_kept
     if new == "running":
         assert slot.one().id == "new"
 

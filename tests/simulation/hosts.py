@@ -31,6 +31,7 @@ from shoal.model.assignment import (
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
+from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport, TakenPort
 from shoal.model.replication.records import AssignedReplication
 from shoal.model.shutdowns import MachineReport
@@ -44,7 +45,7 @@ from tests.simulation.virtual_time import VirtualClock
 
 CLUSTER = ClusterID("cluster")
 NO_STAMP = Entry().stamp
-_ENGINE = EngineDescription(plugins=(OWN_CAPABILITIES,))
+_ENGINE = EngineDescription(plugins=(OWN_CAPABILITIES, OWN_RELEASE))
 
 
 class _MemoryJournal(Journal):
@@ -224,12 +225,9 @@ class Host:
         self.powered = True
         self.boots = 1
         self.is_shutting_down = False
-        self.reports_machine = True
-        """False for an agent before 0.4."""
 
-    def _machine(self) -> MachineReport | None:
-        report = MachineReport(boot_id=str(self.boots), is_shutting_down=self.is_shutting_down)
-        return report if self.reports_machine else None
+    def _machine(self) -> MachineReport:
+        return MachineReport(boot_id=str(self.boots), is_shutting_down=self.is_shutting_down)
 
     async def wait_for_moves(self) -> None:
         """Begin to shut down, and wait as the agent does. Its end cancels the shutdown."""

@@ -21,7 +21,6 @@ from shoal.model.spec.service import (
     UpdateConfig,
 )
 from shoal.model.spec.task import Placement, RestartPolicy
-from shoal.model.states import NodeState
 from tests.builders import make_spec
 from tests.doubles.fake_controller import Behaviour
 from tests.simulation.faults import NETWORK, PROCESSES, SHUTDOWNS, STORE, shut_down
@@ -198,16 +197,6 @@ def test_host_does_not_wait_without_a_quorum(lost_for: float, limit: float) -> N
     play(THREE_MANAGERS, script)
 
 
-def test_host_does_not_wait_for_an_old_leader() -> None:
-    async def script(world: World) -> None:
-        await start_service(world, make_spec(image="slow", replicas=8), 8)
-        for manager in world.managers.values():
-            manager.memory.leader_runs_shutdowns = False
-        assert await seconds_of(shut_down(world, max(world.hosts))) < 0.5
-
-    play(THREE_MANAGERS, script)
-
-
 @pytest.mark.release
 def test_move_that_never_ends_is_given_up_in_time_to_leave_rotation(monkeypatch) -> None:
     async def script(world: World) -> None:
@@ -217,20 +206,5 @@ def test_move_that_never_ends_is_given_up_in_time_to_leave_rotation(monkeypatch)
             monkeypatch.setattr(host.containers, "_behaviour", lambda _: Behaviour(prepare=100))
         assert 60 < await seconds_of(shut_down(world, node)) < MOVE_SECONDS
         assert serving(world, service) == []
-
-    play(THREE_MANAGERS, script)
-
-
-def test_node_that_returns_with_an_old_version_gets_tasks_again() -> None:
-    async def script(world: World) -> None:
-        node = max(world.hosts)
-        await shut_down(world, node)
-        world.hosts[node].reports_machine = False
-        await asyncio.sleep(20)
-        assert world.truth.view.node(node).state is NodeState.DOWN
-        assert is_shutting_down(world.truth.view, node)
-        world.power_on(node)
-        await asyncio.sleep(3)
-        assert not is_shutting_down(world.truth.view, node)
 
     play(THREE_MANAGERS, script)

@@ -15,12 +15,11 @@ from manager.state.view import is_shutting_down
 from manager.store import keys
 from manager.store.kv import Put
 from shoal.model.api.reboots import RebootRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.nodes.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, Selection
-from shoal.model.objects import EngineDescription, KeyedObject
+from shoal.model.objects import KeyedObject
 from shoal.model.shutdowns import MachineReport, NodeShutdown
 from shoal.model.spec.service import UpdateConfig
 from tests.builders import make_resources, make_spec
@@ -53,7 +52,6 @@ class Lab(World):
     off_seconds = OFF_SECONDS
     refusal: Exception | None = None
     obstacle = ""
-    capabilities = OWN_CAPABILITIES
     loses_answers = False
 
     @override
@@ -64,9 +62,8 @@ class Lab(World):
 
     @override
     def _new_host(self, name: NodeID) -> Host:
-        engine = EngineDescription(plugins=(self.capabilities,))
         arguments = (self.network, plan, self, self._new_rng(), self._group)
-        return Machine(name, make_resources(), *arguments, engine=engine)
+        return Machine(name, make_resources(), *arguments)
 
     @override
     async def _turmoil(self) -> None:
@@ -341,24 +338,6 @@ def test_refusal_until_the_deadline_stops_the_queue_and_frees_the_node(play: Pla
         assert "systemd refuses" in lab.queue.message
         await asyncio.sleep(70)
         assert not lab.truth.view.all_keyed(NodeShutdown)
-
-    play(script, ONE_MANAGER)
-
-
-@pytest.mark.release
-def test_node_of_0_4_is_not_asked_and_gets_a_refused_order_again(
-    play: Play, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    kind, names = OWN_CAPABILITIES
-    older = kind, names.replace("REBOOT_CHECK", "")
-    monkeypatch.setattr(Lab, "capabilities", older)
-
-    async def script(lab: Lab) -> None:
-        lab.obstacle, lab.refusal = "not asked", FailedPrecondition("systemd refuses")
-        await lab.begin(Selection.NAMED, lab.workers[0])
-        await until(lambda: "systemd refuses" in lab.queue.message)
-        lab.refusal = None
-        assert await lab.end() is QueueState.FINISHED
 
     play(script, ONE_MANAGER)
 

@@ -77,7 +77,7 @@ class Session:
 
     `time_limit`: seconds in which the manager has to welcome this node; `on_shutdown_answer`:
     told whether the machine may stop. `manager_clock` is the manager's Unix time minus
-    `monotonic()`, or None if it has not sent its time.
+    `monotonic()`, or None until it has answered a heartbeat.
     """
 
     def __init__(
@@ -100,7 +100,6 @@ class Session:
         self._described: Description | None = None
         self.manager_version = ""
         self.manager_clock: float | None = None
-        self.answers_shutdowns = False
         self._assignments = NOTHING
         self._sequence = 0
         self._merged_sequence = 0
@@ -161,8 +160,7 @@ class Session:
         report, routes, volumes, mesh, machine = self._described = self._describe()
         register = dispatcher_pb2.Register(
             routes=routes,
-            shares_images=True,
-            merges_peers=True,
+            merges_peers=True,  # COMPAT(peer 0.7): Its managers read this.
             volumes=_volumes_message(volumes),
             mesh=_mesh_message(mesh),
             machine=_machine_message(machine),
@@ -175,7 +173,6 @@ class Session:
             raise Unavailable("the manager did not accept this node's session")
         self._heartbeat = answer.welcome.heartbeat_ns / 1e9
         self.manager_version = answer.welcome.version or FIRST_VERSION
-        self.answers_shutdowns = answer.welcome.answers_shutdowns
         self._opened(answer.welcome.session_id)
 
     async def _read_ahead(self) -> None:
@@ -201,7 +198,7 @@ class Session:
                     self._on_shutdown_answer(message.shutdown_answer.may_stop)
                 case "status_ack":
                     self._reports.acknowledge(message.status_ack.sequence)
-                case "heartbeat_ack" if message.heartbeat_ack.time:
+                case "heartbeat_ack":
                     self.manager_clock = message.heartbeat_ack.time - monotonic()
 
     async def _apply_received(self) -> None:

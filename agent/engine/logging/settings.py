@@ -51,7 +51,6 @@ def rotation(host: HostConfig) -> Rotation | None:
 
     Unlike in Docker's `local` driver, compression is off by default.
     """
-    # COMPAT(peer 0.1): An agent of 0.1 cannot read compressed logs.
     driver, options = host.log_config.type, host.log_config.config
     prefix = "cache-" if driver in FORWARDING_DRIVERS or is_log_plugin(driver) else ""
     size, files = _ROTATED_DEFAULTS if prefix or driver == "local" else _UNROTATED_DEFAULTS

@@ -360,7 +360,6 @@ def _network(
 
 def _file(directory: Path, user_network: UserNetwork) -> Path:
     """Return a network's file; config-only networks go in a subdirectory."""
-    # COMPAT(peer 0.1): An agent of 0.1 would load a config-only network as a bridge network.
     below = directory / CONFIGURATIONS if user_network.spec.config_only else directory
     return below / f"{user_network.id}.json"
 

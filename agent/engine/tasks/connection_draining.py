@@ -57,8 +57,7 @@ async def stop(
 def has_serving_replica(assignments: Assignments, task: AssignedTask) -> bool:
     """Whether this node knows another task of the service that takes new connections."""
     if not task.networks:
-        # COMPAT(peer 0.2): Managers before 0.3 do not send `is_last`; then any published port
-        # may be this task's.
+        # Without a network, only the routing mesh can send its clients to another task.
         is_last = assignments.tasks.get(task.id, task).is_last
         return not is_last and any(port.backends for port in assignments.ingress.ports)
     return any(

@@ -76,9 +76,10 @@ async def when_shares_are_mounted(
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:
-    """Wait for older tasks to stop using anonymous volumes this task inherited."""
-    # COMPAT(peer 0.2): Only needed under a leader before 0.3, which does not enforce this
-    # itself.
+    """Wait for older tasks to stop using anonymous volumes this task inherited.
+
+    The leader waits too, but not for a task that it gave up while this node was down.
+    """
     names = set(_anonymous(engine, container).values())
     for other in list(engine.registry) if names else ():
         shared = names.intersection(_anonymous(engine, other).values())

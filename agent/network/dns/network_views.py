@@ -128,7 +128,6 @@ def _app_of(service: NetworkService | None) -> str:
 
     Managers send the app only for `shoal deploy`.
     """
-    # COMPAT(peer 0.2): Managers before 0.3 never send the app.
     if service is None:
         return ""
     if service.app:

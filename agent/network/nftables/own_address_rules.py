@@ -10,9 +10,6 @@ The virtual IP never leaves the container, so no other host needs to know where 
 
 The last rule is for a container that routes, such as a VPN server: its own `masquerade` would
 choose the virtual IP. `container_rules` sends the messages.
-
-COMPAT(peer 0.3): The table is separate from that of `vip_rules`, so that an agent before 0.4
-leaves it in place.
 """
 
 from collections.abc import Iterator, Sequence

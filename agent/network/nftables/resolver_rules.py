@@ -11,10 +11,7 @@ server from binding 0.0.0.0:53. For UDP and for TCP:
 The port changes right next to the server's socket, so conntrack and the container's firewall
 see only port 53. Unlike NAT, this has no state that could outlive the rules or predate them.
 
-`container_rules` sends the messages.
-
-COMPAT(peer 0.3): The chains are in the table of `vip_rules`: an agent before 0.4, which listens
-on port 53, replaces that table when it finds them.
+The chains are in the table of `vip_rules`. `container_rules` sends the messages.
 """
 
 import errno

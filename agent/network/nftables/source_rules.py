@@ -9,9 +9,6 @@ as the sender translates the destination. In the table of `vip_rules`, for each 
                    meta l4proto != tcp ct status snat add @loose4 { ip saddr } }
 
 Replies get the task's address back before they reach `guard`.
-
-COMPAT(peer 0.3): An agent before 0.4 replaces a table that has the chains, so no stale element
-outlives a downgrade.
 """
 
 import socket

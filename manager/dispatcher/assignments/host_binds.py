@@ -1,7 +1,7 @@
 """Finalizes the bind mounts of an app's task for its node. Pure.
 
-COMPAT(peer 0.2): `create_mountpoint` is set here rather than in the service spec, because a
-manager before 0.3 ignores node pins, and would create the directories on any node.
+`create_mountpoint` is set here rather than in the service spec, because it depends on the node:
+a pinned directory must not be created on another one.
 """
 
 from msgspec.structs import replace

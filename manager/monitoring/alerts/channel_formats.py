@@ -1,9 +1,6 @@
 """The HTTP headers and body of a message for each kind of channel. Pure.
 
 Messages quote log lines, so every format prevents them from becoming mentions or markup.
-
-COMPAT(peer 0.2): A leader of 0.2 sends a webhook's JSON to kinds that it does not know. Slack,
-Discord and Telegram accept that; Teams and Google Chat do not.
 """
 
 import base64

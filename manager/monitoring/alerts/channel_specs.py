@@ -111,8 +111,6 @@ def _check_credentials(spec: ChannelSpec) -> None:
 
 def _checked_telegram(spec: ChannelSpec, url: URL) -> ChannelSpec:
     """Put the bot's token and the chat into the URL of `sendMessage`."""
-    # COMPAT(peer 0.2): A leader of 0.2 lacks this kind, and posts webhook JSON there, whose
-    # `text` Telegram accepts.
     path = _TELEGRAM_PATH.fullmatch(url.raw_path)
     prefix, token = (path[1], unquote(path[2] or "")) if path else ("", "")
     if not token:  # if the URL has the token, the secret is for a proxy

@@ -17,7 +17,7 @@ def with_file_system(view: View, cause: Cause, task: Task, facts: Facts) -> Caus
     if node is None or (usage := facts.usages.get(node.id)) is None:
         return cause
     full = [
-        problem.file_system or f"of {problem.id.removeprefix(DISK_FULL)}"
+        problem.file_system
         for problem in usage.problems
         if problem.id.startswith(DISK_FULL) and problem.severity is not Severity.WARNING
     ]

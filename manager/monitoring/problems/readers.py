@@ -1,4 +1,4 @@
-"""Fits a problem's fixes to their reader: to a role, and to a client's release. Pure."""
+"""Fits a problem's fixes to their reader: to a role, and to the fields that it prints. Pure."""
 
 import re
 from collections.abc import Callable
@@ -55,7 +55,7 @@ def with_roles(
 
 
 def for_reader(problem: Problem, role: Role) -> Problem:
-    """Name the missing role in the label, which clients of all releases print."""
+    """Name the missing role in the label, which every client prints."""
     actions = (
         action
         if role.includes(needed := Role(action.role))
@@ -66,10 +66,7 @@ def for_reader(problem: Problem, role: Role) -> Problem:
 
 
 def without_notes(problem: Problem) -> Problem:
-    """Put each note into the fields that a client prints if it knows no notes.
-
-    COMPAT(peer 0.6): Clients before 0.7 print only labels with commands.
-    """
+    """Put each note into the label or the command, for a client that asks for no notes."""
     return replace(problem, actions=tuple(map(_without_note, problem.actions)))
 
 

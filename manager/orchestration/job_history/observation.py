@@ -121,7 +121,7 @@ def _with_run(history: JobHistory, run: JobRun) -> JobHistory:
 
 def _before_own_run(history: JobHistory, job: Service, run: JobRun) -> JobHistory:
     """Account for the time since the job's last run. A gap in the iterations proves runs."""
-    # COMPAT(peer 0.6): A leader before 0.7 records nothing, and deletes old tasks.
+    # COMPAT(stored 0.6): A leader before 0.7 recorded nothing, and deleted old tasks.
     first = 1 if job_schedule(job.spec) else 0
     expected = history.iteration + 1 if history.service_id == job.id else first
     if run.iteration > expected:

@@ -17,7 +17,6 @@ from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.global_nodes import takes_tasks_now
 from manager.orchestration.tasks.readiness import waiting_of
 from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of
-from manager.state.capabilities import has_capability
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.unhealthy_tasks import next_attempt_at, why_not_replaced
 from manager.state.member_groups import group_of
@@ -28,7 +27,6 @@ from manager.state.start_failures import start_error
 from manager.state.view import View, creation_order
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import short_name
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Decision, Delete, Group
 from shoal.model.container import HealthConfig
 from shoal.model.defaults import from_nanoseconds
@@ -94,10 +92,6 @@ def why_kept(view: View, task: Task, now: datetime, has_other_node: HasOtherNode
     ]:
         verb = "is" if len(absent) == 1 else "are"
         return f"{first_names(absent, _NAMED)} {verb} not known to be healthy"
-    for node in _nodes(view, _peer_tasks(view, task)):
-        # COMPAT(peer 0.4): A node before 0.5 does not report its member's health.
-        if not has_capability(view, node, Capability.MEMBER_HEALTH):
-            return f"Shoal on {node.name} is too old to report the health of its member"
     return "" if is_open else "its node takes no new tasks"
 
 

@@ -5,7 +5,7 @@ claims nothing. Tasks of global services need no claim, because they are bound t
 The claims of a replicated volume always name its primary. `anonymous_claims` says when an
 anonymous volume has one.
 
-COMPAT(peer 0.1): A leader of 0.1 writes no claims, but the tasks that it has placed count.
+COMPAT(stored 0.1): A leader of 0.1 wrote no claims, but the tasks that it has placed count.
 """
 
 from collections.abc import Iterable, Iterator

@@ -90,8 +90,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return Decision(groups=(Group((Delete(hold),), "the hold was not renewed"),))
     reason = f"volume {', '.join(hold.volumes)} is copied"
     users = [task for node in hold.nodes for task in users_of(view, hold.volumes, node)]
-    # COMPAT(peer 0.1): A leader of 0.1 ignores holds, and has started a task.
-    if users and hold.stopped:
+    if users and hold.stopped:  # the copy has begun, and would miss what such a task writes
         return Decision(groups=(Group((Delete(hold),), "the hold was broken"),))
     changes = list(stop(users, reason, now))
     if not users and not hold.stopped:

@@ -23,7 +23,6 @@ def is_lost_disk_of_member(view: View, claimed: NodeID) -> bool:
 
 def details_of(view: View, node: NodeID) -> VolumeDetails | None:
     """Return a node's volume details, if it reports any."""
-    # COMPAT(peer 0.2): None for an agent before 0.3.
     known = view.keyed(NodeVolumeDetails, node)
     return known.details if known is not None else None
 

@@ -18,7 +18,6 @@ from manager.orchestration.tasks.readiness import (
     readiness_of,
     update_state,
 )
-from manager.state.capabilities import managers_have
 from manager.state.keyed_changes import delete, edit
 from manager.state.lifecycle.begun_migrations import (
     finished_migrations,
@@ -33,7 +32,6 @@ from manager.state.serving import is_deployed_app, is_up
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration, Migrations
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Decision, Group
 from shoal.model.defaults import image_content, is_global, job_schedule, update_rule
 from shoal.model.ids import IdSource, NodeID
@@ -149,15 +147,10 @@ def _has_other_data(view: View, app: str) -> bool:
 
     Such data may need an import or a recovery, or be older than the release and get migrated.
     """
-    return (
-        (
-            is_being_restored(view, app)
-            or any(_lacks_volume(view, service) for service in view.services_of_app(app))
-        )
-        and is_deployed_app(view, app)
-        # COMPAT(peer 0.5): Managers before 0.6 do not know first starts.
-        and managers_have(view, Capability.APP_LIFECYCLE)
+    is_other = is_being_restored(view, app) or any(
+        _lacks_volume(view, service) for service in view.services_of_app(app)
     )
+    return is_other and is_deployed_app(view, app)
 
 
 def _lacks_volume(view: View, service: Service) -> bool:

@@ -14,7 +14,6 @@ from manager.orchestration.slots.transitions import remove, stop
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import OutdatedTasks, by_slot, last_task, slot_key_of
 from manager.orchestration.updates.journal_entries import converted
-from manager.state.capabilities import has_capability
 from manager.state.lifecycle.role_table import Occasion, ruling, was_stopped_by_hand
 from manager.state.lifecycle.roles import is_being_created
 from manager.state.lifecycle.service_data import ran_before_restore
@@ -24,7 +23,6 @@ from manager.state.view import View, creation_order
 from shoal.model.apps.one_shot import as_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Decision, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import JobStatus, Service, Task
@@ -85,10 +83,8 @@ def _has_finished(view: View, task: Task) -> bool:
 def _stay_ended(view: View, service: Service, tasks: Sequence[Task], now: datetime) -> bool:
     if tasks and is_being_created(view, service, now):
         return not ruling(view, service, Occasion.FIRST_EXIT).runs
-    nodes = (view.node(task.node_id) for task in tasks if task.node_id)
     return (
-        # COMPAT(peer 0.5): Agents before 0.6 do not report manual stops.
-        any(has_capability(view, n, Capability.APP_LIFECYCLE) for n in filter(None, nodes))
+        any(view.node(task.node_id) is not None for task in tasks if task.node_id)
         and not ran_before_restore(view, service)
         and not ruling(view, service, Occasion.LATER_EXIT).runs
     )

@@ -93,7 +93,6 @@ from manager.orchestration.tasks.slots import (
 )
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
-from manager.state.capabilities import has_capability, managers_have
 from manager.state.lifecycle.job_runs import updates_like_job
 from manager.state.lifecycle.migration_turns import keeps_old_release
 from manager.state.lifecycle.restart_policy import (
@@ -108,7 +107,6 @@ from manager.state.slot_marks import is_prepared_first, stands_by
 from manager.state.start_failures import is_blamed_on_node, start_error
 from manager.state.view import View, creation_order, has_claimed_anonymous_volume
 from shoal.model.apps.versions import app_of
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.defaults import DEFAULT_MONITOR, moves_start_first, restart_rule
 from shoal.model.objects import Node, Task
@@ -217,22 +215,13 @@ def _order(make: TaskMaker, old: Task, cause: Cause) -> Order:
     if overlaps and not has_claimed_anonymous_volume(view, service):
         return Order.START_FIRST
     if cause is Cause.REBALANCE and is_deployed_app(view, app_of(service.spec.labels)):
-        # COMPAT(peer 0.6): A leader before 0.7 would never stop a task that is not outdated.
-        can_prepare = managers_have(view, Capability.PREPARED_MOVES)
-        return Order.PREPARE_FIRST if can_prepare else Order.STOP_FIRST
+        return Order.PREPARE_FIRST
     return Order.STOP_FIRST
 
 
 def can_keep(view: View, old: Task) -> bool:
     """Whether a running task can be kept while its successor is prepared."""
-    # COMPAT(peer 0.4): A leader before 0.5 would start the new one beside it.
-    node = _node_of(view, old)
-    return (
-        node is not None
-        and why_it_must_leave(view, old) is None
-        and has_capability(view, node, Capability.IMAGE_FIRST)
-        and managers_have(view, Capability.IMAGE_FIRST)
-    )
+    return _node_of(view, old) is not None and why_it_must_leave(view, old) is None
 
 
 def successor(

@@ -3,7 +3,6 @@
 Restores write such specs. The leader stores the guess at once.
 
 COMPAT(stored 0.4): Managers before 0.5 wrote no entries either.
-COMPAT(peer 0.4): Such a manager may still write specs in a mixed cluster.
 """
 
 from collections.abc import Sequence

@@ -66,9 +66,7 @@ def expected_ports(view: View, service: Service, task: Task) -> RoutedPorts | No
     # The image may expose no port, and the task would then be ready before the answer.
     is_guess = is_asking is not None and IMAGE_PORT in known.ports
     if known.ports and not is_guess and (known.is_new or _takes_over(view, service, task)):
-        # COMPAT(peer 0.6): An agent before 0.7 can only wait for any port.
-        any_port = 0 if IMAGE_PORT in known.ports else seconds
-        return replace(wait, expected=known.ports, listens_within=any_port)
+        return replace(wait, expected=known.ports)
     brief = replace(wait, expected_within=min(seconds, _ANSWER_SECONDS))
     is_added = bool(owner) and service.spec.name in order_of(view, owner).added_sidecars
     if is_added and known.spec_version != service.spec_version:

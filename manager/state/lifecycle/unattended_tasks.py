@@ -5,12 +5,10 @@ turn that into an outage. Such a task does not count as healthy (`serving.gets_r
 because nobody checks it: only DNS, virtual IPs, published ports and the ingress use it.
 """
 
-from manager.state.capabilities import managers_have
 from manager.state.lifecycle.service_data import has_data
 from manager.state.serving import gets_requests, is_deployed_app, is_down, is_wanted_and_running
 from manager.state.view import View, adopted_volumes, is_shutting_down
 from shoal.model.apps.versions import app_of
-from shoal.model.capabilities import Capability
 from shoal.model.objects import Node, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
@@ -40,8 +38,6 @@ def keeps_requests(view: View, task: Task) -> bool:
         and not is_shutting_down(view, node.id)
         and is_deployed_app(view, app_of(task.service_spec.labels))
         and not _may_write_to_old_data(view, node, task)
-        # COMPAT(peer 0.5): Managers before 0.6 do not know this lifecycle.
-        and managers_have(view, Capability.APP_LIFECYCLE)
     )
 
 

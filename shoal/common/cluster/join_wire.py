@@ -37,8 +37,7 @@ class Roots(Struct, frozen=True, kw_only=True):
     """
 
     roots: str
-    # COMPAT(peer 0.1): 0.1 omits it.
-    agent_port: int = 0
+    agent_port: int
     mesh_subnet: str = ""
 
 

@@ -159,7 +159,6 @@ def to_status(error: ClusterError) -> tuple[grpc.StatusCode, str, grpc.aio.Metad
 
 def code_metadata(error: ClusterError) -> tuple[str, str]:
     """Return the metadata entry for an error's code."""
-    # COMPAT(peer 0.4): Only versions before 0.5 send none.
     return CODE_METADATA, quote(code_of(error))
 
 

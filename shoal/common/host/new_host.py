@@ -4,8 +4,6 @@ Defaults that would be surprising on an upgraded host apply to new hosts only, w
 the state directory marks.
 
 COMPAT(stored 0.2): A host that ran a version before 0.3 keeps its defaults.
-COMPAT(peer 0.2): `host.toml` is not used for this, because earlier versions reject unknown
-keys.
 """
 
 from pathlib import Path

@@ -2,8 +2,6 @@
 
 The files themselves stay the truth, because users change them without the spare. It is used
 only when they are damaged.
-
-COMPAT(peer 0.4): Versions before 0.5 also change the files without the spare.
 """
 
 import contextlib

@@ -44,7 +44,7 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
     """
 
     id: str
-    # COMPAT(peer 0.5): Released clients cannot decode new kinds.
+    # COMPAT(peer 0.7): Its clients cannot decode a new kind.
     kind: ProblemKind
     severity: Severity
     title: str

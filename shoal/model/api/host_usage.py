@@ -75,7 +75,6 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     """
 
     directory: str = ""
-    # COMPAT(peer 0.5): Empty from an agent before 0.6.
     file_system: str = ""
     disk_bytes: int = 0
     free_disk_bytes: int = 0

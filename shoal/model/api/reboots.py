@@ -10,8 +10,6 @@ GET    /shoal/v1/machine/reboot      RebootCheck, from the leader to an agent
 POST   /shoal/v1/machine/reboot      RebootOrder, likewise; 503 if it is to be sent again
 
 States, phases and selections have the values of `shoal.model.nodes.reboots`.
-
-COMPAT(peer 0.4): Agents before 0.5 lack `GET /shoal/v1/machine/reboot`.
 """
 
 from datetime import datetime

@@ -214,7 +214,7 @@ async def test_wait_for_expected_ports_states_its_limit_and_ends(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(port_wait, "open_ports", lambda _: set())
-    start.routed = RoutedPorts(expected=(80,), expected_within=30, listens_within=30)
+    start.routed = RoutedPorts(expected=(80,), expected_within=30)
     assert not await start.is_over(29)
     assert start.wait.reason.startswith("waiting for port 80 (for up to 30 s)")
     assert parse_cause(start.wait.reason).kind is Why.NOT_LISTENING

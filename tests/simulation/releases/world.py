@@ -16,6 +16,7 @@ from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ids import NodeID
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
+from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import EngineDescription
 from tests.simulation.checks import LeaderWrites, TaskStates, UniqueResources
 from tests.simulation.components import REAL, Components
@@ -95,7 +96,7 @@ class ReleaseWorld(World):
         engine = EngineDescription(
             engine_version=__version__,
             labels={CAPABLE_LABEL: "true"},
-            plugins=(OWN_CAPABILITIES,),
+            plugins=(OWN_CAPABILITIES, OWN_RELEASE),
         )
         size, rng = host_size(self._rng), self._new_rng()
         containers = Containers(name, self.programs, self._behaviour, self.container_event)

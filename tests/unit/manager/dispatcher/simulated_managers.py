@@ -114,7 +114,6 @@ class Agent:
         self.applied: Stamp | None = None
         self.stamps: list[Stamp] = []
         self.differences: list[Difference] = []
-        self.merges_peers = True
         self.kernel = NOTHING
         self.manager: Manager | None = None
         self.heartbeat = 0.0
@@ -174,7 +173,7 @@ class Session:
         self.ended = asyncio.Event()
 
     async def run(self) -> None:
-        register = dispatcher_pb2.Register(merges_peers=self._agent.merges_peers)
+        register = dispatcher_pb2.Register()
         if self._agent.applied is not None:
             to_message(self._agent.applied, register.applied)
         self._send(register=register)

@@ -98,7 +98,7 @@ def with_backends(test: Callable[[Backends], Awaitable[None]]) -> Callable[[], N
 
 
 def waits_for(*ports: int, seconds: int = 30) -> RoutedPorts:
-    return RoutedPorts(expected=ports, expected_within=seconds, listens_within=seconds)
+    return RoutedPorts(expected=ports, expected_within=seconds)
 
 
 @with_backends

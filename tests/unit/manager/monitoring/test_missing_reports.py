@@ -38,7 +38,7 @@ def answer_with(monkeypatch: pytest.MonkeyPatch, worker: str) -> None:
         @asynccontextmanager
         async def send(_):
             await asyncio.sleep(3600 if behavior == "hangs" else 0)
-            status = {"old": 404, "fails": 500}.get(behavior, 200)
+            status = 500 if behavior == "fails" else 200
             yield SimpleNamespace(status=status, lines=lines)
 
         return SimpleNamespace(send=send)
@@ -76,10 +76,10 @@ async def test_silent_node_is_asked_again_soon(monkeypatch: pytest.MonkeyPatch) 
         assert await of_nodes(watch.current()) == []
 
 
-async def test_nodes_are_unreported_until_they_answer_also_without_the_route(
+async def test_nodes_are_unreported_until_they_answer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    answer_with(monkeypatch, "old")
+    answer_with(monkeypatch, "reports")
     async with running_manager(clock=VirtualClock()) as made:
         watch = ProblemWatch(made.operations, made.agents, made.clock)
         assert await of_nodes(watch.look()) == [(NO_REPORT, ("m1", "m2", "w1"), False)]

@@ -5,6 +5,7 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from manager.orchestration.services import rolling_update
+from manager.state.slot_marks import kept_predecessor
 from shoal.model.changes import Decision
 from shoal.model.ids import ServiceID
 from shoal.model.objects import (
@@ -94,7 +95,10 @@ class Rollout:
         return max(tasks, key=lambda task: (task.spec_version, task.created_at, task.id))
 
     def report(self, slot: int, state: S, now: float) -> None:
+        """Report the state of a slot's newest task. Before it starts, a kept task stops."""
         task = self.new(slot)
+        if state in (S.RUNNING, S.FAILED) and (old := kept_predecessor(self.view, task)):
+            self.view.put(replace(old, desired_state=S.SHUTDOWN))
         status = replace(task.status, state=state, timestamp=at(now))
         self.view.put(replace(task, status=status))
 

@@ -19,7 +19,6 @@ from shoal.model.api.reboots import RebootRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.members.label import CLUSTER_LABEL
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Decision, Group
 from shoal.model.errors import FailedPrecondition
 from shoal.model.nodes.reboots import (
@@ -49,7 +48,6 @@ from tests.builders import (
     make_task,
     settle,
     tables,
-    with_plugins,
 )
 
 DAY = 86_400
@@ -62,9 +60,7 @@ def machine(node: str, boot: str = "old", needed: str = "") -> NodeMachine:
 
 def cluster(*more) -> Tables:
     manager = make_node("m1", role=NodeRole.MANAGER, manager=ManagerInfo(addr="m1"))
-    nodes = [
-        with_plugins(n, OWN_CAPABILITIES) for n in (manager, *map(make_node, ("w1", "w2")))
-    ]
+    nodes = [manager, make_node("w1"), make_node("w2")]
     return tables(make_cluster(), *nodes, *(machine(node.id) for node in nodes), *more)
 
 
@@ -116,9 +112,7 @@ def volume(*current: str) -> ReplicatedVolume:
                 "w3",
                 role=NodeRole.MANAGER,
                 manager=ManagerInfo(addr="10.9.0.3:2377"),
-                description=NodeDescription(
-                    engine=EngineDescription(plugins=(STORE_DOWN, OWN_CAPABILITIES))
-                ),
+                description=NodeDescription(engine=EngineDescription(plugins=(STORE_DOWN,))),
             ),
             "the manager on w3, whose etcd does not work",
         ),
@@ -227,17 +221,14 @@ def test_queue_passes_over_nodes_that_were_removed_or_rebooted_meanwhile() -> No
     assert phases == [RebootPhase.REMOVED, RebootPhase.DONE, RebootPhase.NOT_NEEDED]
 
 
-def test_managers_with_autolock_and_old_nodes_are_refused() -> None:
+def test_managers_with_autolock_are_refused() -> None:
     locked = ClusterSpec(encryption_config=EncryptionConfig(auto_lock_managers=True))
-    view = cluster(make_cluster(spec=locked), make_node("old"))
+    view = cluster(make_cluster(spec=locked))
     requests.check_nodes(view, [view.node("w1")])
     with pytest.raises(FailedPrecondition, match="host-m1 would come back locked"):
         requests.check_nodes(view, [view.node("m1")])
-    with pytest.raises(FailedPrecondition, match="upgrade host-old"):
-        requests.check_nodes(view, [view.node("old")])
-    view.put(make_node("m2", role=NodeRole.MANAGER, manager=ManagerInfo(addr="m2")))
-    begin(view, "w1")
-    assert run(view, 100).message.endswith("upgrade host-m2")
+    begin(view, "m1")
+    assert "host-m1 would come back locked" in run(view, 100).message
 
 
 def scheduled(view: Tables, seconds: float) -> RollingReboot | None:

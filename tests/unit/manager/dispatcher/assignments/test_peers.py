@@ -89,11 +89,9 @@ async def test_reconnect_builds_no_assignments_for_other_nodes():
     assert await builds_for_reconnect(5) == 0
 
 
-@pytest.mark.parametrize("merges_peers", [True, False])
-async def test_only_agent_that_merges_peers_gets_single_peers(merges_peers):
+async def test_agent_gets_a_new_peer_without_the_known_ones():
     async with world(1, 1) as made:
         agent = Agent("n0")
-        agent.merges_peers = merges_peers
         await made.add(agent, "m1")
         await made.commit(replace(made.memory.node("n0"), state=NodeState.READY), new=False)
         for count in (1, 2, 3):
@@ -105,4 +103,4 @@ async def test_only_agent_that_merges_peers_gets_single_peers(merges_peers):
                 lambda count=count: len(agent.assignments.mesh.peers) == count, seconds=1
             )
         last = agent.differences[-1]
-        assert (len(last.peers), last.mesh is None) == (int(merges_peers), merges_peers)
+        assert (len(last.peers), last.mesh) == (1, None)

@@ -141,7 +141,9 @@ def test_task_waits_for_removed_node_and_follows_it_on_rejoin(hosts: Hosts) -> N
 
 def test_new_constraint_does_not_move_task_without_abandon_label(hosts: Hosts) -> None:
     hosts.deploy(placement=on("n1"))
-    assert "host-n2 (constraint node.labels.is==n1)" in hosts.places()[0]
+    kept, waiting = hosts.places()
+    assert kept == "n2"
+    assert "host-n2 (constraint node.labels.is==n1)" in waiting
     hosts.deploy(placement=on("n1"), labels={ABANDON_VOLUMES: "n2"})
     assert hosts.places() == ["n1"]
 
@@ -248,7 +250,8 @@ def test_service_with_local_volume_always_updates_stop_first(mode: ServiceMode |
     before = hosts.places()
     hosts.deploy(mode=mode, image="app:2", update=START_FIRST)
     hosts.decide()
-    assert {task.desired_state for task in hosts.wanted()} == {TaskState.READY}
+    new = (task for task in hosts.wanted() if task.spec_version == 2)
+    assert {task.desired_state for task in new} == {TaskState.READY}
     assert hosts.places() == before
     [warning] = volume_warnings(hosts.wanted()[0].service_spec)
     assert "start-first has no effect" in warning
@@ -304,7 +307,8 @@ def test_volume_that_a_restored_cluster_misses_blames_no_removed_node(hosts: Hos
     hosts.deploy(image="other")
     hosts.set_node("n2", state=NodeState.DOWN)
     hosts.set_node("n2")
-    (place,) = hosts.places()
+    kept, place = hosts.places()
+    assert kept == "n2"
     assert "on host-n2 (the volume is missing there); restore a backup: shoal volume" in place
     assert "bring the node back" not in place
     hosts.drop("n2")

@@ -102,7 +102,8 @@ def test_update_or_crash_of_sidecar_leaves_owner_alone(pairs: Pairs) -> None:
     owner = pairs.only("vpn")
     pairs.sidecar(image="app:2", update=START_FIRST)
     pairs.decide_all()
-    assert len(pairs.wanted("client")) == 1, "both tasks would listen on the same port"
+    states = [task.desired_state for task in pairs.wanted("client")]
+    assert states == [TaskState.RUNNING, TaskState.READY], "both would listen on the same port"
     assert pairs.owners() == [owner]
     pairs.report(pairs.only("client"), TaskState.FAILED)
     assert pairs.owners() == [owner]
@@ -260,6 +261,8 @@ def test_interrupted_job_runs_again_and_completed_one_does_not(pairs: Pairs) -> 
     pairs.report(pairs.only("job"), TaskState.RUNNING)
     for image in ("app:2", "app:3"):
         pairs.owner(image=image)
+        pairs.decide_all()
+        pairs.obey(only=lambda task: task.service_spec.name == "vpn")  # it gets its image
         pairs.decide_all()
         pairs.settle()
         assert (pairs.only("job").status.state, pairs.created("job")) == (TaskState.COMPLETE, 2)

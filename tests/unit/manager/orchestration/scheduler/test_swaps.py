@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import Task
 from shoal.model.replication.requests import Action
 from shoal.model.services.endpoint_options import IPV4_ADDRESS
@@ -23,7 +22,6 @@ from tests.builders import (
     make_resources,
     make_service,
     make_spec,
-    with_plugins,
 )
 from tests.unit.manager.orchestration.replication.cluster import Cluster
 
@@ -37,7 +35,6 @@ class Services(Cluster):
         super().__init__(nodes)
         for name in self.agents:
             self.set_node(name, resources=make_resources(generic={"gpu": ("x", "y")}))
-            self.put(with_plugins(self.tables.node(name), OWN_CAPABILITIES))
         ipam = IPAM(config=(IPAMConfig(subnet="10.9.0.0/29"),))
         self.put(make_network("net", driver="overlay", ipam=ipam))
         for name, needs in services.items():

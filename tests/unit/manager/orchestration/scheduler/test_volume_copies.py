@@ -189,7 +189,9 @@ def test_suggested_commands_quote_the_hostname(named: Cluster) -> None:
 def test_volume_can_join_the_other_volumes_of_its_service(named: Cluster) -> None:
     named.reports("n3", local=("more",))
     named.deploy(volumes="data more")
-    assert "no host has all its volumes" in named.places()[0]
+    kept, waiting = named.places()
+    assert kept == "n2"
+    assert "no host has all its volumes" in waiting
     named.transfer("data", "n2", "n3")
     assert named.places() == ["n3"]
 
@@ -222,7 +224,8 @@ def test_task_on_returning_node_is_stopped_after_a_restore(named: Cluster) -> No
 def test_anonymous_volume_stays_through_update_and_scale_to_zero(anonymous: Cluster) -> None:
     anonymous.deploy(volumes="", labels=APP, image="app:3", update=START_FIRST)
     anonymous.decide()
-    assert [task.desired_state for task in anonymous.wanted()] == [TaskState.READY]
+    states = [task.desired_state for task in anonymous.wanted()]
+    assert states == [TaskState.RUNNING, TaskState.READY], "the new task is held"
     anonymous.deploy(volumes="", labels=APP, replicas=0)
     assert anonymous.claimed() == {"n2": ["a1"]}
     anonymous.deploy(volumes="", labels=APP)

@@ -150,6 +150,8 @@ def test_outdated_task_stops_before_its_successor_starts_on_the_same_node() -> N
         replace(world.lost, spec_version=0, service_spec=with_image(world.service.spec, "old"))
     )
     world.set_state(NodeState.READY)
+    world.obey()  # the successor gets its image
+    world.decide()
     [new] = (task for task in world.tables.tasks() if task.wanted)
     assert (new.desired_state, new.replaces) == (S.READY, "lost")
 

@@ -17,15 +17,14 @@ from manager.orchestration.tasks.readiness import waiting_of
 from manager.state.lifecycle.app_facts import facts_of_app
 from manager.state.lifecycle.unhealthy_tasks import is_spared
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Event
-from shoal.model.objects import ManagerInfo, Service, Task, TaskStatus
+from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement, RestartPolicy
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.states import NodeRole, NodeState, TaskState
+from shoal.model.states import NodeState, TaskState
 from shoal.model.stored_causes import Why
 from tests.builders import (
     SECOND,
@@ -34,7 +33,6 @@ from tests.builders import (
     make_node,
     make_service,
     make_spec,
-    with_plugins,
 )
 from tests.properties.world import World, never
 from tests.unit.manager.orchestration.rollouts import with_image
@@ -82,7 +80,7 @@ class Shop(World):
         node = make_node(
             name, availability=availability, subnet=f"10.128.{name[1]}.0/24", **more
         )
-        self.put(with_plugins(node, OWN_CAPABILITIES))
+        self.put(node)
 
     def release(self, **template: Any) -> None:
         spec = with_image(self.service.spec, "app:2")
@@ -384,16 +382,6 @@ def test_rebalance_stops_a_task_only_when_its_successor_is_prepared():
     shop.node("n3")
     shop.run(45)
     assert (shop.nodes_in_use(), shop.fewest) == (["n1", "n3"], 1)
-
-
-def test_rebalance_stops_first_while_a_manager_could_not_finish_a_prepared_move():
-    shop = Shop(replicas=2, labels={REBALANCE: "true"})
-    manager = make_node("m", role=NodeRole.MANAGER, manager=ManagerInfo(), availability="drain")
-    shop.put(with_plugins(manager, (OWN_CAPABILITIES[0], "IMAGE_FIRST")))
-    shop.lacks_image = lambda task: task.node_id == "n2"
-    shop.node("n2")
-    shop.run(45)
-    assert shop.fewest == 1
 
 
 # -- failed health checks ----

@@ -7,12 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ids import ServiceID
-from shoal.model.objects import ManagerInfo, Service, Task
+from shoal.model.objects import Service, Task
 from shoal.model.spec.service import Global, PortConfig, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Mount, Placement, RestartPolicy
-from shoal.model.states import NodeRole, TaskState, UpdateState
+from shoal.model.states import TaskState, UpdateState
 from tests.builders import (
     GIB,
     SECOND,
@@ -21,7 +20,6 @@ from tests.builders import (
     make_resources,
     make_service,
     make_spec,
-    with_plugins,
 )
 from tests.properties.world import World, never
 from tests.unit.manager.orchestration.replication.cluster import Cluster
@@ -66,7 +64,7 @@ class Updating:
     def add_node(self, number: int) -> None:
         name = f"n{number}"
         node = make_node(name, subnet=f"10.128.{number}.0/24", labels={"name": name})
-        self.world.put(with_plugins(node, OWN_CAPABILITIES))
+        self.world.put(node)
 
     @property
     def service(self) -> Service:
@@ -180,15 +178,6 @@ def test_new_task_starts_if_old_one_exits_during_pull() -> None:
     assert update.world.running("s1") == update.new_tasks()
 
 
-def test_old_task_stops_at_once_while_a_manager_is_older() -> None:
-    update = Updating()
-    status = ManagerInfo(addr="10.0.0.9:2377")
-    older = make_node("m1", role=NodeRole.MANAGER, availability="drain", manager=status)
-    update.world.put(older)
-    update.run(3)
-    assert update.world.running("s1") == []
-
-
 def on(node: str) -> dict[str, Any]:
     return {"placement": Placement(constraints=(f"node.labels.name=={node}",))}
 
@@ -270,15 +259,8 @@ def test_old_task_on_a_paused_node_is_not_stopped_for_the_port_of_another_servic
     assert world.running("s1") == update.old
 
 
-def capable_cluster(nodes: int) -> Cluster:
-    cluster = Cluster(nodes=nodes)
-    for node in tuple(cluster.tables.nodes()):
-        cluster.put(with_plugins(node, OWN_CAPABILITIES))
-    return cluster
-
-
 def test_old_task_stops_so_that_its_replicated_volume_can_move() -> None:
-    cluster = capable_cluster(nodes=2)
+    cluster = Cluster(nodes=2)
     cluster.deploy()
     other = cluster.record().secondary
     cluster.deploy(placement=Placement(constraints=(f"node.labels.is=={other}",)))
@@ -296,7 +278,7 @@ def test_old_task_keeps_running_while_its_replicated_volume_stays_on_a_paused_no
         spec = replace(with_image(service.spec, "app:2"), endpoint_spec=endpoint)
         cluster.put(replace(service, spec=spec, spec_version=service.spec_version + 1))
 
-    cluster = capable_cluster(nodes=2)
+    cluster = Cluster(nodes=2)
     cluster.deploy(ports=(HOST_PORT,))
     other = Placement(constraints=(f"node.labels.is=={cluster.record().secondary}",))
     for name, number in (("web", 80), ("api", 81)):
@@ -318,7 +300,7 @@ def test_old_task_is_not_stopped_for_a_port_that_a_stuck_update_keeps(order) -> 
         port = replace(HOST_PORT, published_port=number)
         cluster.deploy(name, volumes="", ports=(port,), **more)
 
-    cluster = capable_cluster(nodes=1)
+    cluster = Cluster(nodes=1)
     deploy("api", 82)
     deploy("db", 80)
     api = cluster.tables.service_named("api").id
@@ -337,7 +319,7 @@ def test_old_task_is_not_stopped_for_a_port_that_a_stuck_update_keeps(order) -> 
 
 
 def test_old_task_is_not_stopped_for_a_port_that_another_update_takes_over() -> None:
-    cluster = capable_cluster(nodes=1)
+    cluster = Cluster(nodes=1)
     cluster.deploy("api", volumes="", ports=(replace(HOST_PORT, published_port=82),))
     api = cluster.tables.service_named("api").id
     old = [task.id for task in cluster.running(api)]
@@ -349,7 +331,7 @@ def test_old_task_is_not_stopped_for_a_port_that_another_update_takes_over() -> 
 
 def test_update_ends_once_another_service_leaves_room_on_the_paused_node() -> None:
     other_port = replace(HOST_PORT, published_port=82)
-    cluster = capable_cluster(nodes=2)
+    cluster = Cluster(nodes=2)
     on_n1 = Placement(constraints=("node.labels.is==n1",))
     cluster.deploy("api", volumes="", ports=(other_port,), placement=on_n1)
     more = {"volumes": "", "replicas": 2, "update": UpdateConfig(parallelism=0)}

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.services import rolling_update
+from manager.state.slot_marks import is_prepared_first
 from manager.store.tables import Tables
 from shoal.model.changes import NOTHING
 from shoal.model.ids import ServiceID
@@ -37,7 +38,6 @@ from tests.builders import (
     make_task,
     settle,
     tables,
-    updated,
 )
 from tests.unit.manager.orchestration.rollouts import Rollout, config, failed_at, with_image
 
@@ -105,12 +105,9 @@ def test_stop_first_replaces_one_slot_at_a_time_in_order() -> None:
     rollout = Rollout()
     assert rollout.step(0) == [1]
     assert rollout.state() is UpdateState.UPDATING
-    assert rollout.wanted(1) == [2]
+    assert rollout.wanted(1) == [1, 2], "the old task runs until the new one is prepared"
     new = rollout.new(1)
-    assert (new.replaces, new.desired_state, new.reason) == ("old1", S.READY, "update")
-    old = rollout.view.task(make_task("old1").id)
-    assert old is not None
-    assert (old.desired_state, old.reason) == (S.SHUTDOWN, "replaced by an update")
+    assert (new.replaces, new.desired_state, is_prepared_first(new)) == ("old1", S.READY, True)
     assert rollout.step(1) == []
     rollout.run(2, 1)
     assert rollout.step(2) == [2]
@@ -274,7 +271,8 @@ def test_slot_stays_busy_if_new_task_moves_before_running() -> None:
 def test_removed_slot_is_no_longer_monitored() -> None:
     rollout = Rollout()
     rollout.step(0)
-    rollout.view.put(replace(rollout.new(1), desired_state=S.REMOVE))
+    for task in (rollout.view.task("old1"), rollout.new(1)):
+        rollout.view.put(replace(task, desired_state=S.REMOVE))
     assert rollout.step(1) == [2]
 
 
@@ -309,7 +307,7 @@ def test_new_spec_supersedes_update_in_progress() -> None:
     third = with_image(service.spec, "app:3")
     rollout.view.put(replace(service, spec=third, spec_version=3, update_status=None))
     assert rollout.step(1) == [1], "its task does not run yet"
-    assert rollout.wanted(1) == [3]
+    assert rollout.wanted(1) == [1, 3]
     status = rollout.service.update_status
     assert status is not None
     assert status.started_at == at(1)
@@ -412,7 +410,7 @@ def test_global_service_is_updated_only_on_available_nodes() -> None:
     view.drop("n4")
     decision = rolling_update.decide(view, "s1", at(0), Ids())
     assert [(task.node_id, task.slot) for task in created(decision)] == [("n1", 0)]
-    assert updated(decision)["old-n1"].desired_state is S.SHUTDOWN
+    assert [task.replaces for task in created(decision)] == ["old-n1"]
 
 
 def test_global_service_is_not_updated_on_non_matching_nodes() -> None:
@@ -431,10 +429,11 @@ def test_global_service_is_not_updated_on_non_matching_nodes() -> None:
 def test_fixed_host_port_forces_stop_first_on_same_node() -> None:
     host = PortConfig(target_port=80, published_port=8080, publish_mode="host")
     free = PortConfig(target_port=80, publish_mode="host")
-    for port, stops in ((host, True), (free, False)):
+    for port, state in ((host, S.READY), (free, S.RUNNING)):
         view = everywhere([make_node("n1")], config(order="start-first"), port)
         decision = rolling_update.decide(view, "s1", at(0), Ids())
-        assert ("old-n1" in updated(decision)) is stops
+        (new,) = created(decision)
+        assert (new.desired_state, is_prepared_first(new)) == (state, port is host)
 
 
 def test_update_progress_is_stored_in_the_service() -> None:

@@ -10,10 +10,10 @@ from manager.state.serving import gets_requests
 from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
 from shoal.model.changes import Event
 from shoal.model.container import Mount
-from shoal.model.objects import ManagerInfo, NetworkAttachment
+from shoal.model.objects import NetworkAttachment
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shutdowns import NodeShutdown
-from shoal.model.states import NodeRole, NodeState, TaskState
+from shoal.model.states import NodeState, TaskState
 from tests.builders import (
     at,
     make_cluster,
@@ -55,7 +55,6 @@ OBSTACLES = {
     "replicated volume": ReplicatedVolume(
         id=ReplicatedVolume.id_for("blog_data"), record=RECORD, incarnation=1
     ),
-    "older manager": make_node("m1", role=NodeRole.MANAGER, manager=ManagerInfo(addr="m1")),
 }
 
 

@@ -225,7 +225,7 @@ async def test_unreachable_or_non_tls_server_is_unavailable(door: RunningListene
         (b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}", Internal, "unknown format"),
         (b"HTTP/1.1 404 No\r\nContent-Length: 2\r\n\r\nno", Internal, "the joining port"),
         (
-            b'HTTP/1.1 200 OK\r\nContent-Length: 13\r\n\r\n{"roots":"x"}',
+            b'HTTP/1.1 200 OK\r\nContent-Length: 28\r\n\r\n{"roots":"x","agent_port":1}',
             Internal,
             "root certificate cannot be read",
         ),
