@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
@@ -35,6 +36,7 @@ def test_stored_project_with_the_old_domain_key_keeps_working(
     with release_sandbox(release, 1, 0) as cluster:
         cluster.load("demo-web-1")
         user = User(cluster, tmp_path / "shop")
+        user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
         file = user.folder / "compose.yaml"
         for domain in ("one.test:80", "two.test:80"):
             write("x-shoal-host", domain)
