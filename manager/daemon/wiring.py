@@ -196,7 +196,7 @@ class ManagerParts:
         self.host_resources = HostResources(self.access, env.agents, env.config)
         self.checks: StoreLimits = blueprint.checks(self.access, self.host_resources)
         self.authorities = Authorities(memory, sealer)
-        self.members = EtcdMembership(kv, lambda: self._leadership.election.expect_voter())
+        self.members = EtcdMembership(kv)
         self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
         self.image_hosts = ImageHosts(memory, env.agents, env.config.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)

@@ -19,7 +19,7 @@ _SECONDS = TIMEOUT_SECONDS + 1
 
 
 async def ask_other_managers(view: View, agents: AgentConnector, me: NodeID) -> OtherManagers:
-    """Have each one read this node's record, which in all releases needs a quorum."""
+    """Have each one read this node's record, which needs a quorum."""
     statuses: dict[NodeID, int] = {}
     asking: list[asyncio.Task[None]] = []
 

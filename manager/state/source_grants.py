@@ -17,7 +17,7 @@ from shoal.model.volumes.local_volumes import may_be_same
 
 
 def mark_of(source: GitSource) -> tuple[str, str, datetime]:
-    """Return what grants are tied to. Every version sets `updated_at` with each change."""
+    """Return what grants are tied to. Each change of a source sets `updated_at`."""
     return source.url, source.branch, source.updated_at
 
 

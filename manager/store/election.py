@@ -30,8 +30,6 @@ from shoal.model import errors
 
 _log = structlog.get_logger(__name__)
 
-_JOIN_SECONDS = 60.0
-
 _RETRY_SECONDS = 0.2
 """The pause after a store error or after losing the leadership."""
 _ATTEMPT_SECONDS = 0.5
@@ -99,7 +97,6 @@ class Election:
         self._leader_since = 0.0
         self._takeovers = 0
         self._no_takeover_before = 0.0
-        self._voter_expected_until = float("-inf")
 
     @property
     def epoch(self) -> int:
@@ -114,13 +111,6 @@ class Election:
     def leader(self) -> Leader | None:
         """Return the last known leader, which may be stale."""
         return self._leader
-
-    def expect_voter(self) -> bool:
-        """Give up the only voter's long lease for a while. Return whether that has happened."""
-        # COMPAT(peer 0.4): A new voter of 0.4 or earlier would wait for the end of that lease
-        # if the leader hung.
-        self._voter_expected_until = monotonic() + _JOIN_SECONDS
-        return self._leader is None or not self._leader.candidate.is_alone
 
     async def changed(self, known: Leader | None) -> Leader | None:
         """Wait until the leader differs from `known`. Return the new one, or None."""
@@ -208,7 +198,6 @@ class Election:
             self._store,
             self._circumstances,
             lambda is_alone: json.encode(replace(self._me, is_alone=is_alone)),
-            lambda: monotonic() < self._voter_expected_until,
         )
         try:
             epoch = await self._acquire(held)

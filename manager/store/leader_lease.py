@@ -2,7 +2,8 @@
 
 Writing the key with another lease keeps its create revision, and so the epoch. etcd's only
 voter takes a lease of a day, because nobody could take over. It marks the key
-(`Candidate.is_alone`), and shortens the lease before a learner is promoted.
+(`Candidate.is_alone`), and shortens the lease as soon as there is a second voter. If it hangs
+instead, that voter removes the marked key (`manager.daemon.leader.ALONE_LIMIT`).
 """
 
 import asyncio
@@ -50,23 +51,16 @@ class Circumstances(Protocol):
 class LeaderLease:
     """The lease of one campaign and its epoch. `value(is_alone)` is the leader key's value.
 
-    While `expects_voter()`, the only voter takes no long lease.
-
     Attributes:
         stalls: when this leader or its store was too slow to renew on time.
     """
 
     def __init__(
-        self,
-        store: kv.KV,
-        circumstances: Circumstances,
-        value: Callable[[bool], bytes],
-        expects_voter: Callable[[], bool],
+        self, store: kv.KV, circumstances: Circumstances, value: Callable[[bool], bytes]
     ) -> None:
         self._store = store
         self._circumstances = circumstances
         self._value = value
-        self._expects_voter = expects_voter
         self._ttl = SHORT_TTL
         # Two during a change, while the key may be attached to either.
         self._held: list[HeldLease] = []
@@ -120,14 +114,12 @@ class LeaderLease:
             try:
                 if (ttl := await self._wanted_ttl(may_be_alone=may_be_alone)) != self._ttl:
                     return await self._grant(ttl)
-                may_be_alone = ttl == ALONE_TTL or self._expects_voter()
+                may_be_alone = ttl == ALONE_TTL
             except errors.Unavailable as error:
                 _log.debug("leader's lease not changed", reason=str(error))
 
     async def _wanted_ttl(self, *, may_be_alone: bool) -> int:
         """Ask for the members only if they may have changed, so that idling costs nothing."""
-        if self._expects_voter():
-            return self._circumstances.leader_ttl()
         is_sole = self._circumstances.is_sole_manager()
         if is_sole and self._ttl == ALONE_TTL:
             return ALONE_TTL

@@ -49,8 +49,8 @@ class Owners:
             name = mode.removeprefix(SERVICE_MODE)
             if name not in task.namespace_owners:
                 raise RuntimeFailure(
-                    f"waits for a manager with Shoal 0.3 to name the task of {name} whose"
-                    " namespace it shares: upgrade the managers",
+                    f"waits for the managers to name the task of {name} whose namespace it"
+                    " shares",
                     retryable=True,
                 )
             with delayed_by(_waits(name, "it is being prepared")):

@@ -5,7 +5,7 @@
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from typing import Protocol
 
 import structlog
@@ -76,14 +76,10 @@ def removal_refusal(
 
 
 class EtcdMembership:
-    """Implements `MemberAPI` on an existing member: adds, promotes and removes etcd members.
+    """Implements `MemberAPI` on an existing member: adds, promotes and removes etcd members."""
 
-    `expect_voter` is `Election.expect_voter`.
-    """
-
-    def __init__(self, kv: KV, expect_voter: Callable[[], bool] = lambda: True) -> None:
+    def __init__(self, kv: KV) -> None:
         self._kv = kv
-        self._expect_voter = expect_voter
         self._last_asked: dict[int, float] = {}
         # Held across awaits on purpose: Raft drops a membership change while another one is in
         # progress, and the caller would only see a timeout. Two managers can still conflict;
@@ -92,18 +88,12 @@ class EtcdMembership:
 
     async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
         async with self._lock:
-            learner = await self._add_learner(name, peer_url)
-        self._expect_voter()  # the lease changes while the learner's etcd starts
-        return learner
+            return await self._add_learner(name, peer_url)
 
     async def promote(self, member: int) -> None:
         self._last_asked[member] = monotonic()
         try:
             async with self._lock:
-                if not self._expect_voter():
-                    raise Unavailable(
-                        "the leader has not shortened its lease yet", retry_after=RETRY_SECONDS
-                    )
                 await self._kv.member_promote(member)
         except FailedPrecondition as error:
             if await self._is_voter(member):

@@ -254,27 +254,6 @@ async def test_only_voter_keeps_its_epoch_through_stalls(
         assert one.election.stalls.since(0) == pytest.approx(3665, abs=3)
 
 
-@pytest.mark.release
-async def test_only_voter_shortens_its_lease_before_a_learner_is_promoted(
-    server: SimulatedEtcd, acting: list[tuple[str, int]]
-) -> None:
-    def seconds() -> int:
-        return server.lease_time_to_live(server.state.range(LEADER_KEY).kvs[0].lease).granted
-
-    set_voters(server, 1)
-    one = Manager(server, "one", acting)
-    one.patience.is_sole = True
-    async with running(one.election, one.lead):
-        await asyncio.sleep(2)
-        held = list(acting)
-        assert (seconds(), one.election.expect_voter()) == (ALONE_TTL, False)
-        await until(one.election.expect_voter, seconds=2, pause=0.01)
-        await asyncio.sleep(30)
-        assert seconds() == one.patience.ttl
-        await until(lambda: seconds() == ALONE_TTL, seconds=60, pause=0.01)  # nobody has joined
-        assert acting == held
-
-
 @pytest.mark.parametrize("lost_answer", [0, 0.5])
 async def test_lease_follows_the_number_of_voters_within_one_epoch(
     server: SimulatedEtcd, acting: list[tuple[str, int]], lost_answer: float

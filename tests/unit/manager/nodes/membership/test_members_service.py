@@ -1,7 +1,5 @@
 """A role change in progress yields to a newer role change by a user."""
 
-from unittest.mock import AsyncMock, Mock
-
 import pytest
 
 from manager.nodes.membership.etcd_flags import peer_url
@@ -10,7 +8,6 @@ from manager.nodes.membership.members_service import ManagerList, is_abandoned
 from manager.store.commit import Commit
 from manager.store.kv import Member
 from manager.store.read_barrier import ReadBarrier
-from shoal.model.errors import Unavailable
 from shoal.model.objects import ManagerInfo
 from shoal.model.states import NodeRole
 from tests.builders import make_node
@@ -57,12 +54,3 @@ def test_a_learner_whose_node_was_removed_is_abandoned() -> None:
     urls = ("https://10.0.0.9:2384",)
     assert is_abandoned(Member(2, "gone", urls, is_learner=True), [])
     assert not is_abandoned(Member(2, "gone", urls, is_learner=False), [])
-
-
-async def test_learner_is_promoted_only_once_the_leaders_lease_is_short() -> None:
-    members = EtcdMembership(kv := AsyncMock(), Mock(side_effect=[False, True]))
-    with pytest.raises(Unavailable, match="lease"):
-        await members.promote(2)
-    kv.member_promote.assert_not_awaited()
-    await members.promote(2)
-    kv.member_promote.assert_awaited_once_with(2)
