@@ -5,7 +5,7 @@ import asyncio
 import subprocess
 import sys
 
-from scripts.pinning import environments, libraries, programs, traefik_image
+from scripts.pinning import environments, etcd_package, libraries, programs, traefik_image
 from shoal.model.errors import ClusterError
 
 _COMMANDS = {
@@ -13,6 +13,7 @@ _COMMANDS = {
     "programs": "pin the newest conda-forge builds of the programs that tests run",
     "environments": "pin the newest conda-forge servers for tests, or only each NAME",
     "traefik": "pin the newest official image of Traefik's minor version",
+    "etcd": "pin the package's etcd to the build in Debian testing",
     "lock": "adapt the lock to pyproject.toml, and upgrade nothing else",
     "audit": "look up the locked libraries in the OSV vulnerability database",
 }
@@ -21,7 +22,7 @@ _COMMANDS = {
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="scripts/pins",
-        description="Without a command: refresh libraries, programs, environments and traefik.",
+        description="Without a command: refresh all the pins.",
     )
     commands = parser.add_subparsers(dest="command", metavar="COMMAND")
     parsers = {name: commands.add_parser(name, help=text) for name, text in _COMMANDS.items()}
@@ -41,6 +42,8 @@ def main() -> None:
         asyncio.run(environments.refresh(arguments.names))
     if arguments.command in (None, "traefik"):
         print(traefik_image.refresh())
+    if arguments.command in (None, "etcd"):
+        print(f"etcd {etcd_package.refresh()}")
 
 
 try:

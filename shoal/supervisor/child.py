@@ -40,8 +40,8 @@ class Child:
     """A supervised program with at most one process, controlled by `start` and `stop`.
 
     `spawn` creates the process and returns its pid, or raises OSError. A process with a
-    `pulse` is killed and restarted if it hangs. With `may_exit`, the exit status 0 is no crash,
-    although the program is restarted.
+    `pulse` is killed and restarted if it hangs. With `may_exit`, the exit status 0 and the
+    exit of a removed etcd member are no crash, although the program is restarted.
 
     Attributes:
         is_ready: the process has reported that it serves.
@@ -201,17 +201,18 @@ class Child:
         )
         self.pid, self._watch, self._next_tick = None, None, None
         hang, self._hang = self._hang, ""
-        error, was_ready, self.is_ready = self.last_error.take(), self.is_ready, False
+        ending, was_ready, self.is_ready = self.last_error.take(), self.is_ready, False
         if self._stopping or not self._wanted:
             self._finish_stop(log)
             return
         was_killed = result.si_code == os.CLD_KILLED and result.si_status == signal.SIGKILL
         self.fails_to_serve = not (was_ready and was_killed)
-        is_crash = not self._may_exit or result.si_status != 0
+        # Since 3.5.18, a removed member that is started again can exit with 1.
+        is_crash = not (self._may_exit and (result.si_status == 0 or ending.is_removed_member))
         if hang:
             self.crashes.add("killed because it hung", hang, lifetime)
         elif is_crash:
-            cause = _OUT_OF_MEMORY if was_killed else error
+            cause = _OUT_OF_MEMORY if was_killed else ending.error
             self.crashes.add(_describe_exit(result), cause, lifetime)
         keeps_hanging = hang and self.crashes.problem is not None
         was_healthy = lifetime >= _HEALTHY_SECONDS and not keeps_hanging

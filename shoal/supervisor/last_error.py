@@ -16,12 +16,25 @@ from shoal.common.error_text import printable
 _CHUNK = 1 << 16
 _MAX_ERROR = 600
 _GO_FAILURES = ("panic: ", "fatal error: ", "unexpected fault address")
+_MEMBER_REMOVED = ("server error", "the member has been permanently removed from the cluster")
 
 
 class _EtcdEntry(msgspec.Struct):
     level: str
     msg: str
     error: str = ""
+
+
+class Ending(msgspec.Struct, frozen=True):
+    """What a process wrote before it exited.
+
+    Attributes:
+        error: "" if it reported none.
+        is_removed_member: etcd stopped because its member was removed from the cluster.
+    """
+
+    error: str
+    is_removed_member: bool
 
 
 class LastError:
@@ -33,6 +46,7 @@ class LastError:
         self._is_log = is_log
         self._unfinished = b""
         self._last = self._fatal = ""
+        self._is_removed_member = False
 
     def read(self) -> None:
         """Read what the pipe holds, without waiting."""
@@ -45,14 +59,16 @@ class LastError:
             lines, self._unfinished = [*lines, self._unfinished], b""
         self._add(lines)
 
-    def take(self) -> str:
-        """Return the error of the process that has exited; "" if it reported none."""
+    def take(self) -> Ending:
+        """Return what the process that has exited wrote."""
         with contextlib.suppress(OSError):  # the exit counts without its cause, too
             self.read()
         self._add([self._unfinished] if self._unfinished else [])
         error = self._fatal or self._last
+        ending = Ending(printable(error[:_MAX_ERROR]), self._is_removed_member)
         self._unfinished, self._last, self._fatal = b"", "", ""
-        return printable(error[:_MAX_ERROR])
+        self._is_removed_member = False
+        return ending
 
     def _add(self, lines: list[bytes]) -> None:
         if self._is_log and lines:
@@ -65,6 +81,8 @@ class LastError:
                 self._last = line.decode(errors="replace").strip()
                 is_fatal = self._last.startswith(_GO_FAILURES)
             else:
+                if (entry.msg, entry.error) == _MEMBER_REMOVED:
+                    self._is_removed_member = True
                 if entry.level == "warn":  # routine, and no cause of a crash
                     continue
                 self._last = f"{entry.msg}: {entry.error}" if entry.error else entry.msg

@@ -162,10 +162,8 @@ async def _write(kv: KV, ids: IdSource, objects: Sequence[StoredObject]) -> None
 
 
 def _warn_of_known_bugs(version: str) -> None:
-    """Log the bugs that the package's etcd would avoid; `shoal doctor` reports them too."""
+    """Log the known bugs of this etcd; `shoal doctor` reports them too."""
     for bug in known_bugs_of(find_version(version)):
-        if not bug.is_avoidable:
-            continue
         _log.warning(
             "known bug in this etcd version",
             version=version,

@@ -84,7 +84,7 @@ class RemoteHost:
         `stdin` can be a local file or chunks, which are streamed.
         """
         finished = await self.attempt(argv, stdin=stdin, as_root=as_root)
-        self._check(argv, finished)
+        self.check(argv, finished)
         return finished.output.decode(errors="replace")
 
     async def attempt(
@@ -132,7 +132,7 @@ class RemoteHost:
         """Copy a file of the host to this machine."""
         argv = "cat", "--", path
         with target.open("wb") as file:
-            self._check(argv, await self._exchange(argv, b"", file.write, as_root=as_root))
+            self.check(argv, await self._exchange(argv, b"", file.write, as_root=as_root))
         if not await self.has_copy(target, path, as_root=as_root):
             raise self._damaged(path)
 
@@ -288,7 +288,8 @@ class RemoteHost:
             )
         return Finished(status, b"", text)
 
-    def _check(self, argv: Sequence[str], finished: Finished) -> None:
+    def check(self, argv: Sequence[str], finished: Finished) -> None:
+        """Raise with the errors of a program if it has failed."""
         if finished.status:
             said = _last_lines(finished.errors or finished.output.decode(errors="replace"))
             what = "a script" if argv[0] == "sh" else f"`{printable(shlex.join(argv))}`"

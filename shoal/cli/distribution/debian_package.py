@@ -136,8 +136,9 @@ def _add_environment(tree: Path, wheel: Path, architecture: str) -> None:
 
 def _add_programs(tree: Path, architecture: str) -> None:
     with TemporaryDirectory() as scratch:
-        unpack_programs(architecture, Path(scratch))
-        usr = Path(scratch, "usr")
+        unpacked = Path(scratch, "programs")
+        unpack_programs(architecture, unpacked)
+        usr = unpacked / "usr"
         (usr / "bin/etcd").rename(_place(tree, PACKAGE_HOME / "etcd" / ETCD / "etcd"))
         (usr / "bin/docker").rename(_place(tree, PACKAGE_HOME / "bin/docker"))
         for name in PACKAGES:

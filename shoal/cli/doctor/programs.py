@@ -135,15 +135,11 @@ def judge_runtimes(
 def judge_etcd(number: Version) -> Iterable[Finding]:
     """Yield a finding for each known bug of an etcd version."""
     for bug in known_bugs_of(number):
-        says = f"etcd {version_text(number)} {bug.what}"
-        if not bug.is_avoidable:
-            yield ok(says)
-            continue
         make = problem if bug.is_severe else warning
         yield make(
-            says,
-            f"use etcd {version_text(bug.fixed_in)} or newer: set `etcd` in host.toml to its"
-            " path",
+            f"etcd {version_text(number)} {bug.what}",
+            f"use etcd {version_text(bug.fixed_in)} or newer: install a Debian package of Shoal"
+            " that has it, or set `etcd` in host.toml to its path",
         )
 
 

@@ -42,7 +42,13 @@ def choose_etcd(
     before = [_ask(previous)] if shutil.which(previous) else []
     needed = max([minimum, *(program.version for program in before)])
     fitting = [program for program in (*bundled, *before) if program.version >= needed]
-    return min(fitting, key=lambda program: program.version, default=newest)
+    chosen = min(fitting, key=lambda program: program.version, default=newest)
+    # A member that ran the system's etcd does not change to an earlier patch release.
+    for program in before:
+        is_rival = program.version == chosen.version and program.path != chosen.path
+        if is_rival and _full_version(program.path) > _full_version(chosen.path):
+            return program
+    return chosen
 
 
 def is_etcd_configured(config: HostConfig) -> bool:
@@ -51,5 +57,9 @@ def is_etcd_configured(config: HostConfig) -> bool:
 
 
 def _ask(program: str) -> EtcdProgram:
+    return EtcdProgram(program, _full_version(program)[:2])
+
+
+def _full_version(program: str) -> Version:
     result = run_program((program, "--version"))
-    return EtcdProgram(program, () if result.status else find_version(result.output)[:2])
+    return () if result.status else find_version(result.output)

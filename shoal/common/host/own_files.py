@@ -18,6 +18,8 @@ ROOT = Path(shoal.__file__).resolve().parents[1]
 """The checkout, or `site-packages`."""
 PACKAGE_CACHE = Path("/var/cache/shoal/packages")
 """Where hosts keep Debian packages, in a directory for each source digest."""
+BUILD_WARNING = "dist: warning: "
+"""Begins each line of a package's build that the user must see, also if a host builds it."""
 
 # These select the same files as `tool.setuptools` in pyproject.toml.
 _PACKAGES = ("agent", "manager", "proto", "shoal")

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import re
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Iterator, Sequence
@@ -14,6 +15,7 @@ from manager.backup.cluster.temporary_etcd import scratch_member
 from manager.nodes.membership.etcd_flags import PeerTLS
 from manager.nodes.membership.etcd_member import EtcdMember
 from manager.nodes.membership.etcd_membership import EtcdMembership
+from manager.nodes.membership.upgrade.stored_promotions import store_promotions
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import OutcomeUnknown, Put
 from shoal.common.host.config import HostConfig
@@ -32,6 +34,7 @@ from tests.integration.supervisor.running import (
     host,
 )
 from tests.polling import any_result, until
+from tests.tools import tool
 
 pytestmark = pytest.mark.root
 
@@ -189,12 +192,55 @@ async def test_members_join_concurrently_survive_a_kill_and_rejoin(
         assert await read(three, b"k") == b"2"
 
 
-@pytest.mark.release
-async def test_removed_member_exits_without_counting_as_a_crash(
+def packaged_etcd() -> Path:
+    return tool("etcd", installed_in="packaged-etcd/usr")
+
+
+async def learners_in_file(node: Node) -> list[bytes]:
+    """Return the URLs of the members that etcd 3.6 would take for learners on this node."""
+    await read(node, b"k")  # the member has caught up
+    await node.kv.defragment()  # the file keeps no replaced records
+    content = (node.member.data_directory / "member/snap/db").read_bytes()
+    return re.findall(rb'"peerURLs":\["([^"]+)"\],"isLearner":true', content)
+
+
+async def test_promotions_are_stored_after_a_rolling_upgrade_to_the_packaged_etcd(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
+    links = [tmp_path / f"etcd{number}" for number in (1, 2, 3)]
+    for link in links:
+        link.symlink_to(tool("etcd", installed_in="old-etcd/usr"))
+    async with lab(tmp_path, hosts) as made, asyncio.timeout(120):
+        nodes = [await made.node(n, etcd=str(link)) for n, link in enumerate(links, 1)]
+        one, two, three = nodes
+        await one.member.create()
+        await write(one, b"k", b"1")
+        await two.join(one)
+        await three.join(one)
+        for node, link in zip(nodes, links, strict=True):
+            await read(node, b"k")
+            argv = (await node.member.process()).etcd_argv
+            await node.member.stop(purge_state=False)
+            link.unlink()
+            link.symlink_to(packaged_etcd())
+            await node.member.run_as_before(argv)
+            await until(lambda n=node: read(n, b"k"), seconds=None, ignoring=Unavailable)
+        assert await learners_in_file(three) != []
+        members = await one.kv.member_list()
+        for node in nodes:
+            assert await store_promotions(node.kv) is None
+        assert [await learners_in_file(node) for node in nodes] == [[], [], []]
+        assert await one.kv.member_list() == members
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("is_packaged", [False, True])
+async def test_removed_member_exits_without_counting_as_a_crash(
+    tmp_path: Path, hosts: ExitStack, is_packaged: bool
+) -> None:
+    etcd = str(packaged_etcd()) if is_packaged else "etcd"
     async with lab(tmp_path, hosts) as made, asyncio.timeout(60):
-        one, two = [await made.node(number) for number in (1, 2)]
+        one, two = [await made.node(number, etcd=etcd) for number in (1, 2)]
         await one.member.create()
         await two.join(one)
         await remove(one, (await two.kv.status()).member, {"node1", "node2"})

@@ -18,7 +18,7 @@ from shoal.cli.cluster.installation.package_source import PackageSource, choose_
 from shoal.cli.cluster.installation.remote_apt import RemoteApt
 from shoal.cli.cluster.progress import HostProgress
 from shoal.common.error_text import printable
-from shoal.common.host.own_files import PACKAGE_CACHE
+from shoal.common.host.own_files import BUILD_WARNING, PACKAGE_CACHE
 from shoal.common.host.service.package_builds import CURRENT_BUILD, FAILED_UPGRADE, PREVIOUS
 from shoal.model.api.packages import ARCHITECTURES, package_name, wheel_name
 from shoal.model.errors import FailedPrecondition
@@ -307,12 +307,16 @@ class Installer:
             build = ("sh", "-c", _BUILD, "sh", str(self._cache), wheel_name(source.version))
             wheel = await source.wheel()
             try:
-                await builder.host.run((*build, *flags), stdin=wheel, as_root=True)
+                built = await builder.host.attempt((*build, *flags), stdin=wheel, as_root=True)
+                builder.host.check(build, built)
             except FailedPrecondition as error:
                 raise FailedPrecondition(
                     f"{error}\n  The package could not be built. Let this host reach PyPI and"
                     " deb.debian.org, or run `make dist` on Debian and give --package."
                 ) from error
+        for line in built.errors.splitlines():
+            if line.startswith(BUILD_WARNING):
+                self._progress.display.note(printable(line.removeprefix(BUILD_WARNING)))
         builder.cached.update(architectures)
 
     async def _fetch(self, architecture: str, everyone: Sequence[Target]) -> None:

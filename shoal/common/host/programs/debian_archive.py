@@ -5,7 +5,8 @@ apt checks their signatures. It uses its own directory, so the machine's lists a
 
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -14,6 +15,7 @@ from shoal.model.errors import FailedPrecondition
 
 RELEASE = "trixie"
 KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
+_APT_HELPER = "/usr/lib/apt/apt-helper"
 _SECONDS = 1800
 
 
@@ -38,6 +40,56 @@ def unpack_packages(
     Raises:
         FailedPrecondition: the archive cannot be reached, or a signature or checksum is wrong.
     """
+    with downloaded_packages(
+        packages,
+        target,
+        release=release,
+        architecture=architecture,
+        with_dependencies=with_dependencies,
+        is_optional=is_optional,
+    ) as archives:
+        for archive in archives:
+            _run("dpkg-deb", "-x", str(archive), str(target))
+        return [archive.name for archive in archives]
+
+
+def unpack_pinned(urls: Sequence[str], sha256: str, target: Path) -> None:
+    """Unpack a package from the first URL that has the file with this checksum.
+
+    Raises:
+        FailedPrecondition: no URL has it.
+    """
+    target.mkdir(parents=True, exist_ok=True)
+    options = ("APT::Sandbox::User=root", "Acquire::Retries=2", "Acquire::http::Timeout=30")
+    download = (_APT_HELPER, "-qq", *(f"-o{option}" for option in options), "download-file")
+    failures = []
+    for url in urls:
+        with TemporaryDirectory(dir=target) as scratch:
+            archive = str(Path(scratch, "package.deb").absolute())
+            try:
+                _run(*download, url, archive, f"SHA256:{sha256}")
+            except FailedPrecondition as error:
+                failures.append(str(error))
+                continue
+            _run("dpkg-deb", "-x", archive, str(target))
+            return
+    raise FailedPrecondition("; ".join(failures))
+
+
+@contextmanager
+def downloaded_packages(
+    packages: Sequence[str],
+    directory: Path,
+    *,
+    release: str,
+    architecture: str,
+    with_dependencies: bool = False,
+    is_optional: bool = False,
+) -> Iterator[list[Path]]:
+    """Yield the packages' files, which are temporary and below `directory`.
+
+    The other arguments and the errors are those of `unpack_packages`.
+    """
     if shutil.which("apt-get") is None:
         raise FailedPrecondition("this needs apt-get, as on Debian and Ubuntu")
     if not KEYRING.exists():
@@ -45,8 +97,8 @@ def unpack_packages(
             "this needs Debian's keys: run `apt-get install debian-archive-keyring`"
         )
     architecture = architecture or _run("dpkg", "--print-architecture")
-    target.mkdir(parents=True, exist_ok=True)
-    with TemporaryDirectory(dir=target) as scratch:
+    directory.mkdir(parents=True, exist_ok=True)
+    with TemporaryDirectory(dir=directory) as scratch:
         work = Path(scratch).absolute()
         for name in ("lists/partial", "archives/partial", "empty"):
             (work / name).mkdir(parents=True)
@@ -73,10 +125,7 @@ def unpack_packages(
             _run(*apt, "install", "--download-only", "--no-install-recommends", *packages)
         else:
             _run("env", f"--chdir={work}/archives", *apt, "download", *packages)
-        archives = sorted((work / "archives").glob("*.deb"))
-        for archive in archives:
-            _run("dpkg-deb", "-x", str(archive), str(target))
-        return [archive.name for archive in archives]
+        yield sorted((work / "archives").glob("*.deb"))
 
 
 def _run(*command: str) -> str:

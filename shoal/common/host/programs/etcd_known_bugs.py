@@ -1,6 +1,6 @@
 """Known bugs of etcd versions that matter to Shoal. Pure.
 
-`shoal doctor` lists them, and the manager logs the avoidable ones when a cluster is created.
+`shoal doctor` warns of them, and the manager logs them when a cluster is created.
 """
 
 import re
@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 Version = tuple[int, ...]
 
-_PACKAGED: Version = (3, 5, 16)
-"""The etcd of Debian 13, which Shoal's package contains."""
+STORES_PROMOTIONS: Version = (3, 5, 20)
+"""The first etcd 3.5 since 3.5.0 that writes a learner's promotion to its file."""
 
 
 class KnownBug(NamedTuple):
@@ -20,11 +20,6 @@ class KnownBug(NamedTuple):
     fixed_in: Version
     what: str
     is_severe: bool = False
-
-    @property
-    def is_avoidable(self) -> bool:
-        """Whether the package's etcd has the fix. Only then are users warned of the bug."""
-        return self.fixed_in <= _PACKAGED
 
 
 # From the change log of etcd 3.5, up to 3.5.33. Bugs of features that Shoal does not use, such
@@ -58,6 +53,12 @@ KNOWN_BUGS = (
         (3, 4, 0),
         (3, 5, 17),
         "may crash if a defragmentation fails (Shoal restarts it)",
+    ),
+    KnownBug(
+        (3, 5, 1),
+        STORES_PROMOTIONS,
+        "does not store that a joining member became a voter, which stops an upgrade to etcd"
+        " 3.6 (Shoal repairs that once it runs a fixed version)",
     ),
     KnownBug(
         (3, 4, 0),

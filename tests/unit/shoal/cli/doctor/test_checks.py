@@ -103,11 +103,11 @@ def test_only_the_selected_runtime_is_reported(
 @pytest.mark.parametrize(
     ("number", "levels"),
     [
-        ((3, 4, 23), ["warning", "warning"]),
-        ((3, 5, 1), ["problem", "warning", "warning", "warning"]),
-        ((3, 5, 12), ["warning"]),
-        ((3, 5, 13), []),
-        ((3, 5, 16), []),  # the package's
+        ((3, 4, 23), ["warning"] * 7),
+        ((3, 5, 1), ["problem"] + ["warning"] * 9),
+        ((3, 5, 16), ["warning"] * 6),
+        ((3, 5, 27), ["warning"]),
+        ((3, 5, 28), []),
         ((3, 6, 0), []),
     ],
 )
@@ -115,14 +115,7 @@ def test_etcd_versions_with_known_bugs_are_reported(
     number: tuple[int, ...], levels: list[str]
 ) -> None:
     found = [finding.level for finding in programs.judge_etcd(number)]
-    assert [level for level in found if level != "ok"] == levels
-
-
-def test_bugs_of_the_packaged_etcd_are_listed_without_a_warning() -> None:
-    listed = said(programs.judge_etcd((3, 5, 16)))
-    assert "defragment" in listed
-    assert "--force-new-cluster" in listed
-    assert not list(programs.judge_etcd((3, 5, 28)))
+    assert found == levels
 
 
 V1 = "".join(

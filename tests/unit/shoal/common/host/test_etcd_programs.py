@@ -12,6 +12,7 @@ PROGRAMS = {
     "3.6/etcd": "echo etcd Version: 3.6.1",
     "debian-12": "echo etcd Version: 3.4.23",
     "debian-13": "echo etcd Version: 3.5.2",
+    "debian-testing": "echo etcd Version: 3.5.33",
     "silent": "exit 1",
 }
 
@@ -33,6 +34,8 @@ def bundle(tmp_path: Path) -> Path:
         ("debian-12", (), "debian-12"),
         ("debian-12", (3, 5), "3.5/etcd"),
         ("debian-13", (), "3.5/etcd"),
+        ("debian-testing", (), "debian-testing"),
+        ("debian-testing", (3, 6), "3.6/etcd"),
         ("3.5/etcd", (), "3.5/etcd"),
         ("3.6/etcd", (3, 5), "3.6/etcd"),
         ("removed", (), "3.5/etcd"),
