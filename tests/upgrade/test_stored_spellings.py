@@ -10,7 +10,7 @@ from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
-from tests.upgrade.versions import SECOND, Version, since_second
+from tests.upgrade.versions import Version, since_second
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
@@ -48,9 +48,8 @@ def test_stored_project_with_the_old_domain_key_keeps_working(
         file.unlink()
         assert "two.test" in json.dumps(cluster.call("m1", "/shoal/v1/apps/shop/source"))
         assert cluster.containers() == containers
-        if release.commit != SECOND:  # which stored no project that can be deployed again
-            user.shoal("env", "set", "--app=shop", "GREETING=again")
-            assert user.exec("shop_web", "sh", "-c", "echo $GREETING") == "again"
+        user.shoal("env", "set", "--app=shop", "GREETING=again")
+        assert user.exec("shop_web", "sh", "-c", "echo $GREETING") == "again"
         assert served_domain() == "two.test:80"
         user.shoal("rollback", "shop", "1")
         assert served_domain() == "one.test:80"
