@@ -16,7 +16,6 @@ from manager.admission.host_resources import HostResources
 from manager.admission.missing_grants import GrantCheck, changed_specs
 from manager.automation.review_apps.rights import check_writes, written_review_app
 from manager.ingress.route_conflicts import route_conflicts
-from manager.operations.credentials import keeps_login
 from manager.operations.plan_context import current_plan
 from manager.state.sidecars import linked_services, linked_specs, shares_namespaces
 from manager.state.source_grants import (
@@ -52,7 +51,7 @@ from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.files.project_binds import bind_path, is_uploaded, seed_images
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Group
-from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
+from shoal.model.defaults import endpoint_of, host_ports, secret_and_config_ids
 from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service
@@ -75,7 +74,6 @@ class StoreLimits:
     def __init__(self, access: AccessControl, hosts: HostResources) -> None:
         self._access = access
         self._writer = access.operations.writer
-        self._sealer = access.operations.sealer
         self._view = access.operations.memory
         self._clock = access.clock
         self._hosts = hosts
@@ -238,7 +236,7 @@ class StoreLimits:
             is_checked = (plan := current_plan()) is not None and plan.has_checked_secrets
             moved = () if caller_apps() or is_checked else _secrets_moved(before, service)
             found = (*await self.ungranted_privileges(service.spec), *moved)
-            refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
+            refuse(f"service {name} asks for", found)
             if not is_checked:
                 await self._check_new_secrets(before, service)
             await self._check_seeds(before, service)
@@ -266,14 +264,6 @@ class StoreLimits:
                         f" {spec.name}, which has"
                     )
                     await self._refuse_privileged(subject, spec)
-
-    def _login_moved(self, before: Service | None, after: Service) -> Iterator[str]:
-        """Yield a violation if a stored login could leak to a new registry."""
-        # COMPAT(peer 0.1): A manager of 0.1 would send the stored login to any registry.
-        if before is None or image_registry(before.spec) == image_registry(after.spec):
-            return
-        if keeps_login(self._sealer, before, after):
-            yield "its stored login at another registry (send yours with --with-registry-auth)"
 
     async def _check_payload(self, payload: Secret | Config) -> None:
         """Reject changes to a secret or config that a privileged service uses or rolls back to.

@@ -63,7 +63,6 @@ class HostResources:
         if found := self.known_host_volumes(wanted):
             return found
         # Reports are up to a heartbeat old.
-        # COMPAT(peer 0.2): Versions before 0.3 send no such reports.
         self._check_absent_nodes(wanted)
         lists = await self._ask_hosts("volumes", VolumeList, "are host mounts")
         volumes = (volume for answer in lists for volume in answer.volumes or ())
@@ -109,7 +108,7 @@ class HostResources:
 
     def _check_absent_nodes(self, wanted: Collection[str]) -> None:
         """Fail if an offline node has one of these volumes, of unknown kind."""
-        # COMPAT(peer 0.2): A node before 0.3 does not report the kinds of its volumes.
+        # COMPAT(stored 0.2): A node's last report from before 0.3 lacks the volumes' kinds.
         view = self._memory
         for node in view.nodes():
             if counts_as_ready(view, node) or details_of(view, node.id) is not None:

@@ -23,4 +23,4 @@ def run_git_job(
 
     if (host := view.node(node)) is None:
         raise NotFound(f"node {node} not found")
-    return job_events(agents, host, GIT_JOB, job, GitEvent, "a Shoal without git sources")
+    return job_events(agents, host, GIT_JOB, job, GitEvent)

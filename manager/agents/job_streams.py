@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from http import HTTPStatus
 from typing import TypeVar
 
 import msgspec
@@ -12,7 +11,7 @@ from manager.agents.connector import AgentConnector
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.routes.route import Route
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import Unavailable
 from shoal.model.objects import Node
 
 E = TypeVar("E")
@@ -21,20 +20,15 @@ SILENT_SECONDS = 120.0
 
 
 async def job_events(
-    agents: AgentConnector, node: Node, route: Route, job: object, kind: type[E], too_old: str
+    agents: AgentConnector, node: Node, route: Route, job: object, kind: type[E]
 ) -> AsyncGenerator[E, None]:
-    """Yield a job's events; closing the generator ends the job.
-
-    `too_old` says what a node lacks that does not know the route.
-    """
+    """Yield a job's events; closing the generator ends the job."""
     request = Request("POST", route.path(), [JSON_CONTENT], msgspec.json.encode(job))
     async with AsyncExitStack() as stack:
         async with _responding(node):
             response = await stack.enter_async_context(
                 agent_client(agents, node.id).send(request)
             )
-            if response.status == HTTPStatus.NOT_FOUND:  # a job reports its errors as events
-                raise FailedPrecondition(f"node {node.name} runs {too_old}: upgrade it")
             await response.raise_for_status()
         lines = response.lines()
         while True:

@@ -127,12 +127,7 @@ def withholding(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def rollouts(m: ManagerParts, c: Context) -> Reconcile:
-    return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile
-
-
-def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
-    # COMPAT(peer 0.2): A leader before 0.3 ignores stored rollouts.
-    return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile_for_old_leader
+    return Rollouts(m.operations, m.clock, c).reconcile
 
 
 def has_failed_versions(view: View) -> bool:

@@ -396,12 +396,6 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         "leaderless alerts", Scope.MANAGER, _leaderless_alerts, woken_by=(AlertChannel,)
     ),
     Controller(
-        "rollouts for an old leader",
-        Scope.MANAGER,
-        app_controllers.rollouts_for_old_leader,
-        woken_by=(AppRollout,),
-    ),
-    Controller(
         "session balancing",
         Scope.MANAGER,
         lambda m, _: (

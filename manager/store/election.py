@@ -48,7 +48,7 @@ class Candidate(Struct, frozen=True):
 
     id: str
     address: str
-    # COMPAT(peer 0.2): Managers before 0.3 do not set it.
+    # COMPAT(peer 0.7): Under a leader without it, a manager of 0.7 runs rollouts itself.
     runs_rollouts: bool = False
     # COMPAT(peer 0.3): Managers before 0.4 do not set it.
     runs_shutdowns: bool = False

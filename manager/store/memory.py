@@ -108,9 +108,6 @@ class Memory(Tables):
         ] = {}
         self._epoch = 0
         self._leader: NodeID | None = None
-        # COMPAT(peer 0.2): True under a leader before 0.3.
-        self.has_old_leader = False
-        """Whether the leader is of a version that ignores stored rollouts."""
         self._usages: dict[NodeID, StoreUsage] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
         self.unreadable = ""
@@ -231,7 +228,6 @@ class Memory(Tables):
     def set_leader(self, leader: Leader | None) -> None:
         """Set the leader. Call this before applying the revision that changed it."""
         self._leader = None if leader is None else NodeID(leader.candidate.id)
-        self.has_old_leader = leader is not None and not leader.candidate.runs_rollouts
         self._epoch = max(self._epoch, 0 if leader is None else leader.epoch)
 
     def set_usage(self, manager: NodeID, usage: StoreUsage | None) -> None:

@@ -101,7 +101,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
         is_last_version: the services will match that version; if false, they stay as they are.
         caller: its writes are authorized and audited as this caller's.
         account: marks the caller's user, token or OIDC provider; it stops without that one.
-        manager: carries it out while the leader is too old for that.
+        manager: the one that has received the request.
         requests: the IDs of the app's last requests, each with the version that it follows.
         services: by their full names, in the order of the plan.
         sealed: the encrypted registry credentials of the services, until the rollout ends.
@@ -124,6 +124,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     is_last_version: bool = True
     caller: Caller
     account: str = ""
+    # COMPAT(peer 0.7): A manager of 0.7 cannot decode the record without it.
     manager: NodeID
     requests: tuple[tuple[str, int], ...] = ()
     services: Mapping[str, StoredStep] = msgspec.field(default_factory=dict)
@@ -171,7 +172,6 @@ class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     domains: tuple[str, ...] = ()
     answers: tuple[Progress | str, ...] = ()
     bystanders: tuple[ServiceFailure, ...] = ()
-    # COMPAT(peer 0.3): A leader before 0.4 makes no check.
     is_done: bool = False
 
 

@@ -52,7 +52,6 @@ DOMAIN_PORT_FROM_FILE = "shoal.deploy.host-port"
 """Service label that Shoal sets (`PORT`): This port in `shoal.ingress.host` came from a
 published port 80 or 443, and follows the Compose file.
 """
-# COMPAT(peer 0.2): Managers before 0.3 refuse new labels under `shoal.`.
 ADDED_DOMAINS = "io.shoal.added-domains"
 """Service label that Shoal sets (`DOMAIN,...`): The domains from `shoal domain add`."""
 FILE_MODES = "io.shoal.file-modes"

@@ -2,8 +2,6 @@
 
 The labels `shoal.run.network`, `shoal.run.pid` and `shoal.run.ipc` name that service, the
 *owner*, as `service:NAME`.
-
-COMPAT(peer 0.2): An agent before 0.3 rejects a task with such a label.
 """
 
 from collections.abc import Mapping

@@ -45,7 +45,6 @@ from shoal.model.api.apps.deploys import (
     Plan,
     RollbackRequest,
     UpdateRequest,
-    Verdict,
 )
 from shoal.model.api.hosts import InventoryItem
 from shoal.model.api.routes import shoal_routes
@@ -62,8 +61,6 @@ if TYPE_CHECKING:
     from manager.apps.rollout.following import Follower
     from manager.apps.rollout.reporting.progress import Send
 
-    _Verify = Callable[[Send, Verdict], Awaitable[None]]
-
 _log = structlog.get_logger(__name__)
 
 _REVIEW_REMOVAL_SECONDS = 60.0
@@ -78,9 +75,7 @@ class AppHandlers:
     async def _deployer(self) -> "Deployer":
         """Import the deployer on first use; its code takes a megabyte of memory."""
         await import_in_thread(
-            "manager.apps.commands.deployer",
-            "manager.apps.commands.image_update",
-            "manager.apps.commands.request_check",
+            "manager.apps.commands.deployer", "manager.apps.commands.image_update"
         )
         from manager.apps.commands.deployer import Deployer
 
@@ -176,24 +171,22 @@ class AppHandlers:
         except ClusterError as error:
             return await early.refuse(error)
         rollout.email, notices = request.email or "", intent.app.notices
-        return await self._deploy(call, rollout, notices, early=early)
+        return await self._deploy(call, rollout, notices, early)
 
     async def _deploy(
         self,
         call: Call,
         rollout: "Follower",
         notices: Iterable[str],
-        verify: "_Verify | None" = None,
         early: EarlyNotices | None = None,
     ) -> web.StreamResponse:
         """Stream a rollout that may bring new images, and pull those of its cron jobs."""
 
-        async def finish(send: "Send", verdict: Verdict) -> None:
-            if verdict.succeeded and (record := rollout.rollout) is not None:
+        async def pull_images(send: "Send") -> None:
+            if (record := rollout.rollout) is not None:
                 await pull_cron_images(self._backend, record.services, send, record.timeout)
-            await (verify(send, verdict) if verify else send(DeployEvent(verdict=verdict)))
 
-        return await roll_out(call, rollout, notices, finish, early)
+        return await roll_out(call, rollout, notices, pull_images, early)
 
     @handles(shoal_routes.APP_NOTE_FAILED_DEPLOY)
     async def note_failed_deploy(self, call: Call) -> web.StreamResponse:
@@ -208,7 +201,6 @@ class AppHandlers:
             return await roll_out(call, follower, ())
         intent = await deployer.version(call.parts["app"], request)
         from manager.apps.commands.deployer import UnconfirmedRisks
-        from manager.apps.commands.request_check import RequestCheck
 
         early = EarlyNotices(call)
         try:
@@ -217,9 +209,7 @@ class AppHandlers:
             return await ask_to_confirm(call, error.risks, early)
         except ClusterError as error:
             return await early.refuse(error)
-        check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
-        verify = partial(check.send_verified, timeout=request.timeout)
-        return await self._deploy(call, rollout, intent.app.notices, verify, early)
+        return await self._deploy(call, rollout, intent.app.notices, early)
 
     @handles(shoal_routes.APP_PLAN_UPDATE)
     async def plan_update(self, call: Call) -> web.StreamResponse:
@@ -259,7 +249,7 @@ class AppHandlers:
         except ClusterError as error:
             return await early.refuse(error)
         if follower is not None:
-            return await self._deploy(call, follower, intent.app.notices, early=early)
+            return await self._deploy(call, follower, intent.app.notices, early)
         verdict = await finish_unchanged(backend.operations, intent)
         stream = await call.stream("application/json")
         for notice in intent.app.notices:
@@ -365,22 +355,19 @@ async def roll_out(
     call: Call,
     rollout: "Follower",
     notices: Iterable[str],
-    verify: "_Verify | None" = None,
+    after_success: Callable[["Send"], Awaitable[None]] | None = None,
     early: EarlyNotices | None = None,
 ) -> web.StreamResponse:
     """Stream the events of a rollout, up to its verdict.
 
-    If given, `verify` sends the verdict, after checking that the app responds.
+    `after_success` runs before the verdict of a successful rollout is sent.
     """
-    # COMPAT(peer 0.3): A leader before 0.4 leaves that check out.
     stream = await (early or EarlyNotices(call)).stream()
 
     async def send(event: DeployEvent) -> None:
-        verdict = event.verdict
-        if verify is not None and verdict is not None:
-            await verify(stream.json, verdict)
-        else:
-            await stream.json(event)
+        if after_success and event.verdict is not None and event.verdict.succeeded:
+            await after_success(stream.json)
+        await stream.json(event)
 
     for notice in notices:
         await stream.json(DeployEvent(notice=notice))

@@ -4,7 +4,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.apps.plan.node_versions import require_new_managers
 from manager.automation.git.grants import changing, grants_status
 from manager.operations.image_logins import stored_logins
 from manager.state.source_grants import held_grants
@@ -13,7 +12,6 @@ from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.git_grants import GrantsChange
 from shoal.model.api.routes import git_routes
-from shoal.model.capabilities import Capability
 
 
 class GrantHandlers:
@@ -35,8 +33,6 @@ class GrantHandlers:
         request = await call.body(GrantsChange)
         backend = self._backend
         await self._operations.barrier.wait()
-        if request.add:
-            await require_new_managers(self._view, backend.ask_agent, Capability.GIT_GRANTS)
         notices = await self._operations.writer.write(
             lambda: changing(self._operations, app, request, backend.clock.now())
         )

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
-from manager.apps.plan.node_versions import require_new_managers
 from manager.automation.git.controller import Sources
 from manager.automation.git.credentials import credentials_of
 from manager.automation.git.logs import Log, stored_lines
@@ -36,7 +35,6 @@ from shoal.model.api.apps.git_sources import (
     SyncRequest,
 )
 from shoal.model.api.routes import git_routes
-from shoal.model.capabilities import Capability
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.sources import WEBHOOK_PATH, GitBranch, GitSource
@@ -79,7 +77,6 @@ class GitHandlers:
         request = await call.body(SourceRequest)
         backend = self._backend
         await backend.operations.barrier.wait()
-        await require_new_managers(self._view, backend.ask_agent, Capability.GIT_SOURCES)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
             return relayed
         notices = await self._requests.put(app, request)

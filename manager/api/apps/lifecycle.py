@@ -15,7 +15,6 @@ from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.container_data import restart_risks
-from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.risk_confirmation import identified, unconfirmed
 from manager.apps.services.service_risks import canary_risks
 from shoal.common.engine_http.call import Call
@@ -31,7 +30,6 @@ from shoal.model.api.apps.lifecycle import (
 from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import warning_notices
-from shoal.model.capabilities import Capability
 
 
 class LifecycleHandlers:
@@ -50,7 +48,6 @@ class LifecycleHandlers:
         canaries = canary_risks(self._operations.memory, call.parts["app"])
         risks = await self._risks(call, request, more=canaries)
         work = Stop(self._operations, self._clock, *selection)
-        await require_new_managers(self._operations.memory, self._ask, Capability.APP_STOP)
         return await _run(call, work, risks, request.confirmed)
 
     @handles(shoal_routes.APP_START)
@@ -94,7 +91,6 @@ class LifecycleHandlers:
     async def run(self, call: Call) -> web.StreamResponse:
         request = await call.body(RunRequest)
         runs = self._runs(call)
-        await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
         service = await runs.create(request)
         stream = await call.stream("application/json")
         await runs.follow(service, stream.json)
@@ -104,7 +100,6 @@ class LifecycleHandlers:
     async def copy(self, call: Call) -> web.StreamResponse:
         request = await call.body(CopyRequest)
         runs = self._runs(call)
-        await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
         service = await runs.create_for_copy(request)
         stream = await call.stream("application/json")
         await runs.follow(service, stream.json)
@@ -116,7 +111,7 @@ class LifecycleHandlers:
         return call.empty(204)
 
     def _runs(self, call: Call) -> Runs:
-        return Runs(self._operations, self._clock, self._ask, call.parts["app"])
+        return Runs(self._operations, self._clock, call.parts["app"])
 
     async def _selection(
         self, call: Call, request: LifecycleRequest

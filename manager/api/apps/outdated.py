@@ -6,7 +6,6 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.apps.plan.node_versions import require_new_managers
 from manager.automation.outdated_images.check import check_apps, saving
 from manager.automation.outdated_images.report import image_statuses, main_apps
 from manager.monitoring.alerts.summaries import summary_channels
@@ -18,7 +17,6 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.outdated import CheckRequest, OutdatedReport
 from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.image_checks import DAILY, DailyImageCheck
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Group
 from shoal.model.errors import NotFound, ResourceExhausted, Unavailable
 
@@ -56,7 +54,6 @@ class OutdatedHandlers:
     @handles(shoal_routes.DAILY_CHECK_ON)
     async def turn_on(self, call: Call) -> web.StreamResponse:
         view, backend = self._view, self._backend
-        await require_new_managers(view, backend.ask_agent, Capability.DAILY_IMAGE_CHECK)
         await self._write(lambda: edit(view, DailyImageCheck, DAILY, backend.clock.now()))
         return call.json(self._report(self._apps("")))
 

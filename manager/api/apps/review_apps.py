@@ -4,7 +4,6 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.apps.api_views.app import review_status
-from manager.apps.plan.node_versions import require_new_managers
 from manager.automation.review_apps.requests import claim_review
 from manager.automation.review_apps.rights import has_reviews_of
 from manager.state.view import reviews_of
@@ -13,7 +12,6 @@ from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.review_apps import ReviewRequest
 from shoal.model.api.routes import git_routes
-from shoal.model.capabilities import Capability
 from shoal.model.errors import PermissionDenied
 
 
@@ -39,8 +37,6 @@ class ReviewHandlers:
         backend = self._backend
         request = await call.body(ReviewRequest)
         operations = backend.operations
-        # An older manager would neither confine the review app nor remove it.
-        await require_new_managers(operations.memory, backend.ask_agent, Capability.REVIEW_APPS)
         return call.json(
             await claim_review(operations, call.parts["app"], request, backend.clock.now())
         )

@@ -87,7 +87,7 @@ class ServiceHandlers:
         ignored = await self._ignored_volume_options(spec)
         view = self._backend.operations.memory
         survey = await dockerenv_survey.survey_users(view, [spec], self._backend.ask_agent)
-        choice = dockerenv_survey.choose_default(view, spec, survey)
+        choice = dockerenv_survey.choose_default(spec, survey)
         notices = [*replication_notices(view, None, spec), *choice.warnings]
         service_id = await self._versions.create(spec, auth, choice.default)
         return call.json(

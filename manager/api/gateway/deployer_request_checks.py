@@ -52,10 +52,7 @@ class _Connection(EngineJSON, frozen=True, kw_only=True):
 
 
 class RequestLimits:
-    """Checks deployers' requests.
-
-    COMPAT(peer 0.1): Objects are inspected through the API, which also covers nodes of 0.1.
-    """
+    """Checks deployers' requests."""
 
     def __init__(self, upstream: Client, hosts: HostResources, store: StoreLimits) -> None:
         self._store = store

@@ -77,7 +77,7 @@ def shown_failures(
             continue
         record = failure_of(view, version)
         if record is None and version.state is VersionState.FAILED:
-            # COMPAT(peer 0.6): A leader before 0.7 stores no record.
+            # COMPAT(stored 0.6): A leader before 0.7 stored no record.
             shown[version.number] = HistoryFailure(summary=NO_REASON)
         elif record is not None and record.is_from_git and is_viewer:
             summary = "hidden from viewers, because it is a deploy from git"

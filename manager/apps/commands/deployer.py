@@ -9,7 +9,7 @@ from itertools import filterfalse
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.commands.request_values import check_stored_values, with_stored_values
+from manager.apps.commands.request_values import stored_value_notices, with_stored_values
 from manager.apps.commands.scale import ScaleWatch
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.desired_state.app_records import AppRecords
@@ -156,7 +156,7 @@ class Deployer:
         intent = with_reseeded_services(self._memory, intent)
         specs = [service.spec for service in intent.app.services.values()]
         warnings = await StartChecks(self._memory, self._ask_agent).port_warnings(specs)
-        of_values = await check_stored_values(self._operations, app, request, specs)
+        of_values = await stored_value_notices(self._operations, app, request, specs)
         warned = replace(intent.app, notices=(*intent.app.notices, *warnings, *of_values))
         return replace(
             intent, app=warned, credentials=credentials_of(warned, request.credentials)
@@ -279,7 +279,7 @@ class Deployer:
             forecast, copy, plan, self._clock.now(), self._operations.ids
         )
         changes = await StartChecks(copy, self._ask_agent).with_obstacles(expected)
-        canaries = await automatic_notices(copy, target, plan, self._ask_agent)
+        canaries = automatic_notices(copy, target, plan)
         details = (*plan.details, *canaries)
         binds = intent.binds if isinstance(intent, Deploy) else ConvertedBinds()
         notices = dict.fromkeys((*intent.app.notices, *binds.details, *plan.notices, *details))

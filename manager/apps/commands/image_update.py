@@ -13,7 +13,6 @@ from manager.apps.desired_state.followed_tags import followed_tags
 from manager.apps.history.busy_apps import why_busy
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.update import UpdateChoice
-from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.operations.image_logins import login_of
 from manager.operations.operations import Operations
@@ -25,7 +24,6 @@ from shoal.model.api.apps.deploys import DeployRequest, UpdateRequest, Verdict
 from shoal.model.apps.backup_or_restore import BackupRule
 from shoal.model.apps.updates import ScheduledUpdates, update_command
 from shoal.model.apps.versions import short_name
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, temporary_code
@@ -55,7 +53,6 @@ async def update_intent(
     view = await asyncio.to_thread(tables_of, operations.memory.objects())
     if why := why_busy(view, app, is_scheduled=is_scheduled):
         raise Conflict(why)
-    await require_new_managers(view, ask_agent, Capability.IMAGE_UPDATES)
 
     def choose() -> UpdateChoice:
         tags = followed_tags(view, operations.sealer, app)

@@ -29,7 +29,6 @@ from manager.operations.networks import users_of
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import stopping, unreachable
-from manager.state.capabilities import managers_have
 from manager.state.data_locks import check_no_swap
 from manager.state.keyed_changes import delete
 from manager.state.keyed_kinds import Lifetime, Owner, kinds_of, records_of
@@ -43,7 +42,6 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.volume_backups import AppRestore
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import NotFound
@@ -205,9 +203,7 @@ class AppRemover:
         A stop, unlike a deletion, leaves the order stored for a repeated request.
         """
         view = self._memory
-        # COMPAT(peer 0.2): Managers before 0.3 cannot stop an app, so its services are deleted
-        # in any order.
-        if self._is_review or not managers_have(view, Capability.APP_STOP):
+        if self._is_review:
             return []
         waits = dependencies(view, self._app)
         return [

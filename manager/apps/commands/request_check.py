@@ -1,8 +1,6 @@
 """Checks within a request that an app responds, if no stored rollout has done so.
 
 That is the case for `/verify`, and for a domain that is added again.
-
-COMPAT(peer 0.3): A leader before 0.4 makes no such check.
 """
 
 from collections.abc import Collection
@@ -14,12 +12,12 @@ from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.progress import Send
 from manager.operations.operations import Operations
-from shoal.common.deploy_checks.verification import needs_check, verify
-from shoal.model.api.apps.deploys import AppStatus, DeployEvent, HistoryEntry, Verdict
+from shoal.common.deploy_checks.verification import verify
+from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, Verdict
 
 
 class RequestCheck(LocalCluster):
-    """Completes the verdicts that lack the check."""
+    """Checks an app that no rollout has changed."""
 
     def __init__(self, operations: Operations, deployer: Deployer) -> None:
         super().__init__(operations)
@@ -42,9 +40,7 @@ class RequestCheck(LocalCluster):
         timeout: int = 0,
         email: str = "",
     ) -> None:
-        """Send the verdict, after checking the named services (default: all) if need be."""
-        if not needs_check(verdict):
-            return await send(DeployEvent(verdict=verdict))
-        return await send_check(
+        """Send the verdict, after checking the named services (default: all)."""
+        await send_check(
             send, verdict, lambda display: verify(self, verdict, display, timeout, names, email)
         )

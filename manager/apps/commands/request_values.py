@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.files.admin_only_stand_ins import check_no_stand_ins, withheld_from_caller
-from manager.apps.files.flat_projects import check_keeps_stored_values
 from manager.apps.files.pasted_project import is_pasted
 from manager.apps.files.stored_project import with_literal_values
 from manager.apps.files.uses import UseFinder
@@ -16,14 +15,9 @@ from manager.apps.history.settings import read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.operations.operations import Operations
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.apps.settings import ProjectVariables, label_notice
+from shoal.model.apps.settings import label_notice
 from shoal.model.apps.versions import short_name
 from shoal.model.spec.service import ServiceSpec
-
-_OLD_CLIENT = (
-    "warning: a `shoal` command before 0.3 does not use the values of `shoal env set` in"
-    " builds, mounts, and entries of .env or env_file that refer to them: upgrade the command"
-)
 
 
 async def with_stored_values(
@@ -46,22 +40,17 @@ async def with_stored_values(
     return await asyncio.to_thread(complete)
 
 
-async def check_stored_values(
+async def stored_value_notices(
     operations: Operations, app: str, request: DeployRequest, specs: Iterable[ServiceSpec]
 ) -> list[str]:
-    """Return the notices about stored values; raise if the deploy would undo one."""
+    """Return a notice for each stored value that the deploy newly puts into a label."""
     view, sealer = operations.memory, operations.sealer
     if not (values := read_settings(view, sealer, app).values) or request.written is None:
         return []
     running = SourceHistory(view, sealer, read_history(view, app)).running()
-    notices = await asyncio.to_thread(
+    return await asyncio.to_thread(
         lambda: [*_label_notices(_source(request), specs, running, values)]
     )
-    # COMPAT(peer 0.2): A client before 0.3 sends no variables.
-    if request.variables == ProjectVariables():
-        check_keeps_stored_values(request.written, running.values(), values)
-        notices.append(_OLD_CLIENT)
-    return notices
 
 
 def _source(request: DeployRequest) -> ServiceSource:

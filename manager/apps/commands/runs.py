@@ -10,11 +10,9 @@ from datetime import timedelta
 import structlog
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent
 from manager.apps.commands.copy_spec import copy_spec, node_of_replica
 from manager.apps.commands.run_spec import check_data_is_free, run_spec, runs_own_program
 from manager.apps.intents.selection import named_services
-from manager.apps.plan.node_versions import require_new_nodes
 from manager.apps.verdict.verdict import ERROR_WAIT, NO_ROOM_WAIT
 from manager.operations.credentials import registry_auth_of, seal_registry_auth
 from manager.operations.operations import Operations
@@ -29,7 +27,6 @@ from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
 from shoal.model.api.apps.lifecycle import CopyRequest, RunEvent, RunRequest
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.apps.versions import app_of
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import ServiceID
@@ -49,11 +46,10 @@ _Derive = Callable[[Service, str], tuple[ServiceSpec, bool]]
 class Runs:
     """The one-off tasks of one app."""
 
-    def __init__(self, operations: Operations, clock: Clock, ask: AskAgent, app: str) -> None:
+    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
-        self._ask = ask
         self._app = app
 
     async def create(self, request: RunRequest) -> Service:
@@ -68,11 +64,7 @@ class Runs:
 
     async def create_for_copy(self, request: CopyRequest) -> Service:
         """Store a run whose container has a replica's volumes, and is not started."""
-        await self._operations.barrier.wait()
         view = self._memory
-        if node := node_of_replica(view, self._origin(request.service), request):
-            # An older agent would let a copy outlast its task.
-            await require_new_nodes(self._ask, [node], Capability.VOLUME_FILES)
 
         def derive(origin: Service, suffix: str) -> tuple[ServiceSpec, bool]:
             node = node_of_replica(view, origin, request)
@@ -112,11 +104,7 @@ class Runs:
     async def start(self, identity: str) -> None:
         """Let the task start: its client has attached."""
         await self._operations.barrier.wait()
-        service, record = self._find(identity)
-        tasks = self._memory.tasks_of_service(service.id)
-        nodes = (self._memory.node(task.node_id) for task in tasks if task.node_id)
-        # An older agent would never pass on the end of the input, and may drop output.
-        await require_new_nodes(self._ask, filter(None, nodes), Capability.ONE_OFF_TASKS)
+        _, record = self._find(identity)
         await self._update(record, may_start=True)
 
     async def follow(

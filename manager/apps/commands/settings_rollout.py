@@ -22,8 +22,8 @@ from shoal.model.changes import Change, Group
 from shoal.model.git.reviews import SCOPE_SUFFIX
 from shoal.model.stored_causes import Why, parse_cause
 
-Verify = Callable[[Send, Verdict, list[str]], Awaitable[None]]
-"""Checks that the given services respond, and sends the verdict."""
+Verify = Callable[[Send, Verdict], Awaitable[None]]
+"""Checks that services respond, and sends the verdict."""
 
 
 class SettingsRollout:
@@ -77,23 +77,17 @@ class SettingsRollout:
         else:
             self._rollout = await self._deployer.begin(intent, options.timeout, announce)
 
-    async def run(self, send: Send, verify: Verify | None = None, checked: str = "") -> None:
+    async def run(self, send: Send, verify: Verify | None = None) -> None:
         """Send the rollout's events, and the verdict last.
 
-        The service `checked` is verified even if nothing changes.
+        `verify` runs only if nothing changes, because a rollout makes its own check.
         """
         if (rollout := self._rollout) is not None and rollout.has_work:
-            verdict = await _without_verdict(rollout, send)
-            report = self._reporter(send)
-            if verify is None or verdict.is_held or not verdict.succeeded:
-                return await report(DeployEvent(verdict=verdict))
-            return await verify(report, verdict, rollout.names)
+            return await rollout.run(self._reporter(send))
         for notice in rollout.notices if rollout else warning_notices(self._warnings):
             await send(DeployEvent(notice=notice))
-        if verify is not None and checked:
-            return await verify(
-                send, replace(self._verdict_without_rollout(), changed=False), [checked]
-            )
+        if verify is not None:
+            return await verify(send, replace(self._verdict_without_rollout(), changed=False))
         return await send(DeployEvent(verdict=self._verdict_without_rollout()))
 
     def _reporter(self, send: Send) -> Send:
@@ -135,17 +129,3 @@ def _only_removes(change: SettingsChange) -> bool:
     if isinstance(change, VariablesChange):
         return bool(change.unset) and not (change.set or change.dotenv)
     return isinstance(change, SecretsChange) and bool(change.remove) and not change.set
-
-
-async def _without_verdict(rollout: Follower, send: Send) -> Verdict:
-    """Run a rollout and send its events, except the verdict, which is returned."""
-    verdicts: list[Verdict] = []
-
-    async def forward(event: DeployEvent) -> None:
-        if event.verdict is None:
-            await send(event)
-        else:
-            verdicts.append(event.verdict)
-
-    await rollout.run(forward)
-    return verdicts[0]

@@ -38,8 +38,7 @@ _log = structlog.get_logger(__name__)
 
 
 def history_to_store(view: Tables, operations: Operations, app: str, now: datetime) -> History:
-    # COMPAT(peer 0.4): Judge the specs first: a leader before 0.5 does not, and rolls back by
-    # the ledger.
+    """Return the history with the newest specs judged; the leader may not have done that."""
     draft = Draft(view)
     for key in map(journal_key, view.services_of_app(app)):
         for group in journal_entries.decide(draft, key, now, operations.ids).groups:

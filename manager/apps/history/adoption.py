@@ -3,7 +3,6 @@
 Only this module and `journal_adoption` guess. The result is stored with the app's next change.
 
 COMPAT(stored 0.3): Managers before 0.4 write versions without entries.
-COMPAT(peer 0.3): Such a manager may still add versions in a mixed cluster.
 """
 
 from collections import Counter

@@ -84,7 +84,6 @@ def _was_deployed(history: History, spec: ServiceSpec) -> bool:
 
 def _with_working(view: View, history: History) -> History:
     """Keep the ledger's copies, which outlast the entries."""
-    # COMPAT(peer 0.4): Managers before 0.5 read only the copies.
     working, unanswered = dict[str, int](), dict[str, int]()
     for service in view.services_of_app(history.app):
         name, entries = service.spec.name, history.journals[service.spec.name]

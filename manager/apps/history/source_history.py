@@ -12,11 +12,11 @@ from manager.apps.history.adoption import last_changed_service, most_similar, ne
 from manager.apps.history.history_store import read_history
 from manager.apps.history.releases import History
 from manager.apps.history.service_source import Applied, DeployedProject, ServiceSource
-from manager.apps.history.stored_compose_files import copy_for_old_managers, read_files
-from manager.state.keyed_changes import edit
+from manager.apps.history.stored_compose_files import read_files
+from manager.state.keyed_changes import delete, edit
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.files.compose_files import WrittenProject, app_owner
+from shoal.model.apps.files.compose_files import ComposeFiles, WrittenProject, app_owner
 from shoal.model.apps.settings import VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import Change, Delete
@@ -117,7 +117,8 @@ class SourceHistory:
         """Return the changes that store a version's sources and drop those of gone versions."""
         same = (one.project for one in sources.values() if one.project.written == files)
         entries = {**sources, _APP: ServiceSource(next(same, DeployedProject(files)))}
-        changes = list(copy_for_old_managers(self._view, self._sealer, self._app, files, now))
+        # COMPAT(stored 0.3): The app's own record of its files would hide those of the version.
+        changes = list(delete(self._view, ComposeFiles, app_owner(self._app)))
         if number not in self._records or self._entries(number) != entries:
             changes += self._storing(number, entries, now)
         if not changes:
@@ -128,8 +129,8 @@ class SourceHistory:
         for facts in self.history.ledger.versions.values():
             needed.update(facts.sources)
         gone = sorted(self._records.keys() - needed)
-        # COMPAT(peer 0.3): Managers before 0.4 take the last one for the versions of the Engine
-        # API that follow it.
+        # COMPAT(stored 0.3): The last one stands in for the sources of adopted versions of the
+        # Engine API that follow it.
         return changes + [Delete(self._records[old]) for old in gone[:-1]]
 
     def _storing(self, number: int, sources: Sources, now: datetime) -> tuple[Change, ...]:

@@ -1,18 +1,13 @@
-"""The Compose files of single services, and those of apps.
-
-COMPAT(peer 0.3): Managers before 0.4 read only the files of an app.
-"""
+"""The Compose files of single services, and those of apps."""
 
 from datetime import datetime
 
 import msgspec
 
-from manager.state.capabilities import managers_have
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.apps.files.compose_files import ComposeFiles, WrittenProject, app_owner
-from shoal.model.capabilities import Capability
+from shoal.model.apps.files.compose_files import ComposeFiles, WrittenProject
 from shoal.model.changes import Change
 
 
@@ -32,13 +27,3 @@ def file_changes(
         return ()
     sealed = sealer.seal(project.encoded(), ComposeFiles.id_for(owner))
     return edit(view, ComposeFiles, owner, now, sealed_text=sealed)
-
-
-def copy_for_old_managers(
-    view: View, sealer: Sealer, app: str, project: WrittenProject | None, now: datetime
-) -> tuple[Change, ...]:
-    # COMPAT(peer 0.3): Keep an app's files where managers before 0.4 read them, until the last
-    # one is gone.
-    if managers_have(view, Capability.VERSION_FILES):
-        project = None
-    return file_changes(view, sealer, app_owner(app), project, now)

@@ -1,7 +1,6 @@
 """Decides what each intent does to the `AppState`: the rules that users rely on."""
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta
 from typing import assert_never
 
 from msgspec.structs import replace
@@ -30,17 +29,12 @@ from manager.state.view import View
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from shoal.model.apps.scale import are_same_specs, is_same_spec
-from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.versions import ENGINE_API, VersionState
 from shoal.model.autoscaling.manual import scaled_by_hand, with_autoscaling_resumed
 from shoal.model.changes import Change
 from shoal.model.errors import Conflict
-from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
-
-# COMPAT(peer 0.2): After this time, the unfinished deploy of a manager before 0.3 is taken to
-# have lost its client.
-_OLD_DEPLOY_PATIENCE = timedelta(minutes=10)
 
 
 def next_state(state: AppState, intent: Intent) -> AppState:
@@ -117,7 +111,7 @@ def storing_settings(
     return changes, draft, history
 
 
-def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
+def specs_to_configure(view: View, history: History) -> Specs:
     """Return the specs that a change of settings starts from, and whose rollout it takes over.
 
     It includes an earlier change of settings. A deploy with services left to write refuses it.
@@ -128,7 +122,6 @@ def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
         return live
     last = own[-1]
     if rollout is None or rollout.app_version != last.number:
-        _check_no_old_deploy(view, history, last, now)
         return live
     unwritten = unwritten_services(view, rollout)
     if rollout.is_of_settings:
@@ -139,27 +132,5 @@ def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
         advice = "try again when that has ended, or add --no-deploy and deploy again"
         if rollout.is_held:
             advice = f"run `shoal promote {last.app}` or `shoal abort {last.app}` first"
-        raise _being_deployed(last, advice)
+        raise Conflict(f"version {last.number} of {last.app} is still being deployed: {advice}")
     return live
-
-
-def _check_no_old_deploy(view: View, history: History, last: AppVersion, now: datetime) -> None:
-    # COMPAT(peer 0.2): A manager before 0.3 deploys without a stored rollout.
-    rollout = view.keyed(AppRollout, history.app)
-    if (
-        (rollout is None or rollout.app_version != last.number)
-        and last.number == history.last_number
-        and not are_same_specs(last.services, history.live)
-        and now < last.updated_at + _OLD_DEPLOY_PATIENCE
-    ):
-        raise _being_deployed(
-            last,
-            "try again when that has ended. If it was interrupted, add --no-deploy and"
-            " deploy again",
-        )
-
-
-def _being_deployed(version: AppVersion, advice: str) -> Conflict:
-    return Conflict(
-        f"version {version.number} of {version.app} is still being deployed: {advice}"
-    )

@@ -12,9 +12,7 @@ from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.networks.spec_ports import ports_in, with_ports
 from manager.apps.services.service_specs import named
 from manager.operations.lookup import visible_networks
-from manager.state.capabilities import has_capability
 from manager.state.view import View
-from shoal.model.capabilities import Capability
 from shoal.model.services.endpoint_options import DEFAULT_ROUTE, option_of, options_on
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.validate.macvlan_ipvlan import parent_of
@@ -107,9 +105,6 @@ def _obstacle(
         f'set {DEFAULT_ROUTE}: "true" in its driver_opts for that network, which restarts it'
         + (" and closes its published ports" if ports_in(service.spec) else "")
     )
-    needed = Capability.LAN_ROUTES
-    if old := sorted(n.name for n in view.nodes() if not has_capability(view, n, needed)):
-        return f"To change that, upgrade {', '.join(old)} to Shoal {needed.since}, and {step}"
     return f"To change that, {step}" if stored == {""} else ""
 
 

@@ -39,7 +39,6 @@ async def survey_addresses(
     view: View, ask: AskAgent, addresses: Iterable[str]
 ) -> AddressSurvey:
     """Return the answers of the nodes; one that is down or silent has none."""
-    # COMPAT(peer 0.3): A node before 0.4 has no answer either.
     wanted, queries = sorted(set(addresses)), NodeQueries(ask, _ANSWER_SECONDS)
     survey: dict[str, dict[NodeID, AddressState]] = {address: {} for address in wanted}
 

@@ -2,12 +2,10 @@
 
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent
 from manager.apps.history.releases import History
 from manager.apps.history.version_backups import present_data
 from manager.apps.intents.kinds import Deploy, UpdateImages
 from manager.apps.plan.backup_wait import labelled_wait, slow_backup_notices
-from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.render.target import Target
@@ -22,7 +20,6 @@ from shoal.model.apps.backup_or_restore import (
 )
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_backups import VolumeSchedule
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Update
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.defaults import image_content, image_of
@@ -36,23 +33,13 @@ async def with_data_work(
     target: Target,
     plan: DeployPlan,
     checks: WriteChecks,
-    ask: AskAgent,
 ) -> DeployPlan:
-    """Add the work to a plan, or raise why the managers or the caller cannot do it."""
+    """Add the work to a plan, or raise why the caller cannot have it."""
     app = history.app
     swap = target.intent.swap
     rule = target.intent.backup if _needs_backup(view, target, plan) else BackupRule.NONE
     if swap is None and rule is BackupRule.NONE:
         return plan
-    try:
-        await require_new_managers(view, ask, Capability.DATA_WORK)
-    except FailedPrecondition as error:
-        if swap is not None or rule is not BackupRule.TRY:
-            raise
-        warning = f"the volumes of {app} are not backed up first: {error}"
-        return replace(plan, warnings=(*plan.warnings, warning))
-    if target.intent.backup_wait:
-        await require_new_managers(view, ask, Capability.BACKUP_WAIT)
     work = DataWork(
         id=DataWork.id_for(app),
         app=app,

@@ -9,7 +9,6 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_risks import stop_risks
-from manager.state.capabilities import has_capability
 from manager.state.lifecycle import container_data as rule
 from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
@@ -18,7 +17,6 @@ from shoal.model.api.routes.shoal_routes import HOST_USAGE
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas
-from shoal.model.capabilities import Capability
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -156,8 +154,7 @@ def _nodes_to_ask(view: View, service: ServiceID) -> Iterator[NodeID]:
         node = view.node(task.node_id) if task.node_id else None
         if node is None or task.ended or task.status.state < TaskState.STARTING:
             continue
-        # COMPAT(peer 0.5): Nodes before 0.6 are not asked.
-        if not is_lost(node) and has_capability(view, node, Capability.APP_LIFECYCLE):
+        if not is_lost(node):
             yield node.id
 
 

@@ -39,7 +39,7 @@ async def with_dockerenv(
     for step in steps:
         if step.before is None:
             choice = _inherited(target, step.spec, known, pins, survey)
-            choice = choice or dockerenv_survey.choose_default(view, step.spec, survey)
+            choice = choice or dockerenv_survey.choose_default(step.spec, survey)
         else:
             default = default_of(view, step.before)
             lost = dockerenv_survey.added_volume_warnings(

@@ -6,23 +6,18 @@ from manager.apps.intents.kinds import Restore
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.state.capabilities import managers_have
 from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.versions import AppVersion
-from shoal.model.capabilities import Capability
 from shoal.model.defaults import image_content, job_schedule, update_rule
 from shoal.model.states import FailureAction
 
 
 def with_first_starts(view: View, target: Target, plan: DeployPlan) -> DeployPlan:
     """Add the first starts to a plan."""
-    # COMPAT(peer 0.5): A leader before 0.6 would stop their tasks anyway.
     creates_app = target.deploy is not None or isinstance(target.intent, Restore)
     if not (creates_app or is_deployed_app(view, target.app.name)):
-        return plan
-    if not managers_have(view, Capability.APP_LIFECYCLE):
         return plan
     steps = [
         step

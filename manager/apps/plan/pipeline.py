@@ -47,7 +47,6 @@ from manager.apps.plan.databases.upgrades import with_upgrades
 from manager.apps.plan.dockerenv import with_dockerenv
 from manager.apps.plan.first_starts import with_first_starts
 from manager.apps.plan.ingress_ports import check_ingress_ports
-from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.order.planning import with_order
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.placement.port_needs import addresses_to_survey
@@ -218,7 +217,7 @@ class Pipeline:
     async def _check_allowed(
         self, before: Tables, rendered: _Rendered, plan: DeployPlan, *, is_dry_run: bool
     ) -> None:
-        """Raise unless the caller may make the changes, and the nodes are new enough."""
+        """Raise unless the caller may make the changes."""
         operations = self._operations
         target = rendered.target
         context = PlanContext(is_dry_run, target.intent.credentials)
@@ -227,7 +226,6 @@ class Pipeline:
             await check_privileges(before, operations, target, plan)
             await check_granted(before, operations, rendered.state, target, plan)
             await check_prepared(operations, target, plan, context)
-        await check_node_versions(self._memory, plan, self._ask_agent)
 
     async def _with_database_checks(
         self, rendered: _Rendered, plan: DeployPlan, now: datetime
@@ -251,11 +249,10 @@ class Pipeline:
         """Add the order of the steps, the canaries, and the backup or restore before them."""
         view, _, state, target = rendered
         operations = self._operations
-        ask = self._ask_agent
         if not isinstance(target.intent, Scale):  # a scale has no rollout
-            plan = await with_order(view, target, plan, ask, now, operations.ids)
-            plan = await with_canaries(view, target, plan, operations, ask, now)
-        return await with_data_work(view, state.history, target, plan, operations.checks, ask)
+            plan = await with_order(view, target, plan, self._ask_agent, now, operations.ids)
+            plan = await with_canaries(view, target, plan, operations, now)
+        return await with_data_work(view, state.history, target, plan, operations.checks)
 
     async def _with_container_effects(
         self, rendered: _Rendered, plan: DeployPlan, now: datetime
@@ -288,7 +285,7 @@ class Pipeline:
         changes: Sequence[Change] = ()
         specs = history.live
         if isinstance(intent, ChangeValues | ChangeDomains):
-            specs = specs_to_configure(view, history, now)
+            specs = specs_to_configure(view, history)
             changes, view, history = storing_settings(view, sealer, intent, history)
         elif isinstance(intent, Restore):
             if history.live:

@@ -108,7 +108,6 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         is_last_version: the services will match `version`; if false, an earlier one keeps
             running.
         all_changes: the combined changes to networks, secrets, configs and services.
-        extended_networks: the networks that get an additional subnet.
         notices: notices from planning, in addition to those from the Compose file.
         details: notices that only a dry run shows.
         warnings: what the user should act on, without the word "warning". Every deploy and dry
@@ -125,7 +124,6 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     is_last_version: bool
     version_changes: tuple[Change, ...]
     all_changes: tuple[Change, ...]
-    extended_networks: tuple[str, ...] = ()
     notices: tuple[str, ...] = ()
     details: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
@@ -207,7 +205,7 @@ class Planner:
             stage()
             if self._refusals:
                 raise InvalidArgument.listing(self._refusals)
-        grown = self._plan_network_sizes()
+        self._plan_network_sizes()
         all_changes, self._changes = fold(self._changes), []
         history, notices = self._plan_history()
         self._plan_bind_record()
@@ -219,7 +217,6 @@ class Planner:
             is_last_version=are_same_specs(last.services, current_specs(self._draft, last.app)),
             version_changes=fold([*self._addresses.changes, *self._changes]),
             all_changes=all_changes,
-            extended_networks=grown,
             notices=(
                 *notices,
                 *self._reruns.notices(),
@@ -403,9 +400,8 @@ class Planner:
         groups = groups_of_specs(view, specs.values(), target.config_contents)
         return {name for group in groups for name in certain_members(group, specs)}
 
-    def _plan_network_sizes(self) -> tuple[str, ...]:
-        """Plan growth of undersized networks; return the existing ones that grow."""
-        extended = []
+    def _plan_network_sizes(self) -> None:
+        """Plan the growth of undersized networks."""
         steps = {(step.kind, step.name): step for step in self._objects}
         for network, changes in list(
             growth_changes(self._draft, self._target.app.name, self._now)
@@ -414,9 +410,7 @@ class Planner:
             key = ("network", network.name)
             earlier = steps[key].changes if key in steps else ()
             steps[key] = ObjectStep(*key, fold([*earlier, *changes]))
-            extended += [network.name] if network.allocated else []
         self._objects = list(steps.values())
-        return tuple(extended)
 
     def _check_orphans(self) -> None:
         """Refuse to start a renamed service on data that the old service still writes."""

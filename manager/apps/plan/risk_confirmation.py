@@ -28,9 +28,9 @@ def unconfirmed(
     view: View, risks: Iterable[RiskyChange], confirmed: Collection[str] | None
 ) -> tuple[RiskyChange, ...]:
     """Return the identified risks that `confirmed` does not name."""
-    # COMPAT(peer 0.5): Clients before 0.6 send the message as they got it. If the gateway masks
-    # it for the caller, only the masked form counts: accepting the true one would confirm a
-    # guess.
+    # COMPAT(stored 0.5): The waiting risks of a git branch from before 0.6 have no IDs, and are
+    # confirmed by their messages. If the gateway masks one for the caller, only the masked form
+    # counts: accepting the true one would confirm a guess.
     given = set(confirmed or ())
     rest = tuple(risk for risk in risks if risk.id not in given)
     if not (rest and given):

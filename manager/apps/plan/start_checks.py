@@ -1,8 +1,6 @@
 """Checks on the nodes whether a deploy's tasks can start and its new ports are free.
 
 An unresponsive node reports no obstacle.
-
-COMPAT(peer 0.2): A node before 0.3 reports none either.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

@@ -20,7 +20,6 @@ from manager.apps.render.platform_notices import (
     platform_notices,
     unknown_platform_notices,
 )
-from manager.state.capabilities import nodes_without_image_sharing
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.source_grants import renewal_advice
 from manager.state.view import View, managers_in
@@ -161,7 +160,6 @@ class ImagePinner:
         name, policy = short_name(service.spec), service.pull_policy
         running, as_named = self._running(service.spec, reference), _Pin(reference.familiar)
         if image_of(service.spec) in self._built:
-            self._check_sharing()
             if not self._request.unbuilt:
                 return await self._describe(reference)
             if running is not None:
@@ -204,17 +202,6 @@ class ImagePinner:
             self._notices += unknown_platform_notices(self._view, service.spec, str(error))
             return pin
         return replace(pin, platforms=found.platforms)
-
-    def _check_sharing(self) -> None:
-        """Reject a locally built image unless all nodes support image sharing.
-
-        Without image sharing, the agent would resolve the registry's image instead.
-        """
-        if hosts := sorted(node.hostname for node in nodes_without_image_sharing(self._view)):
-            raise InvalidArgument(
-                "not all nodes can get an image that is built here: upgrade Shoal on"
-                f" {', '.join(hosts)}, or push the image to a registry and remove `build`"
-            )
 
     def _running(self, spec: ServiceSpec, reference: Reference) -> _Pin | None:
         """Return the service's current pinned image, if its name is `reference`."""

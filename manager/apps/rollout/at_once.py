@@ -17,12 +17,10 @@ from manager.orchestration.allocator.network_growth import RESERVED
 from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import slot_key_of
-from manager.state.capabilities import managers_have
 from manager.state.member_groups import groups_of_app
 from manager.state.sidecars import shares_namespaces
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.members.groups import certain_members
-from shoal.model.capabilities import Capability
 from shoal.model.defaults import default_update_config, is_job, mounts_in, update_rule
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID, NodeID
@@ -43,9 +41,6 @@ def replaced_at_once(
     """Return the services that keep no order, and whose new tasks all fit beside the old."""
     from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
 
-    # COMPAT(peer 0.3): Managers before 0.4 cannot replace all replicas at once.
-    if not managers_have(view, Capability.QUICK_ROLLOUTS):
-        return set()
     app, specs, finder = sources.history.app, sources.history.live, UseFinder()
 
     def names_order(spec: ServiceSpec) -> bool:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 import structlog
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.canary.gate import CanaryGate
@@ -51,14 +50,12 @@ class Driver:
         clock: Clock,
         rollout: AppRollout,
         is_in_charge: Callable[[], bool],
-        ask_agent: AskAgent,
     ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
         self._rollout = rollout
         self._is_in_charge = is_in_charge
-        self._ask_agent = ask_agent
         self._writer = RecordWriter(operations, clock, rollout, is_in_charge)
         self._data = DataStage(self._memory, clock, self._writer, rollout)
         self._urls = WorkingUrls(operations, rollout)
@@ -91,8 +88,6 @@ class Driver:
                     await wait_for_event(changed, self._pause())
 
     def _pause(self) -> float | None:
-        if self._memory.has_old_leader:  # the election that ends a stand-in changes no object
-            return POLL_SECONDS
         wake_at = self._shell.wake_at if self._shell else self._data.deadline
         return (wake_at - self._clock.now()).total_seconds() if wake_at else None
 
@@ -129,7 +124,7 @@ class Driver:
             clock.now(),
             operations.ids,
         )
-        gate = CanaryGate(operations, clock, self._ask_agent, stored.app, stored.uid)
+        gate = CanaryGate(operations, clock, stored.app, stored.uid)
         return Shell(view, clock, writer, rollout, states, gate)
 
     def _with_progress(self, stored: AppRollout) -> AppRollout:

@@ -10,10 +10,8 @@ from msgspec.structs import replace
 
 from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.updates.rollback_target import fallback_spec
-from manager.state.capabilities import managers_have
 from manager.state.view import View
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
-from shoal.model.capabilities import Capability
 from shoal.model.defaults import DEFAULT_MONITOR
 from shoal.model.objects import Service, UpdateStatus
 from shoal.model.states import FailureAction, UpdateState
@@ -37,8 +35,7 @@ def earliest_end(view: View, service: Service) -> datetime | None:
     settled = {slot.task: slot.settled_at for slot in progress.slots}
     if any(t.crashed or not (t.is_ready and t.running) for t in (tried, own)):
         return None
-    # COMPAT(peer 0.3): While a manager is older than 0.4, no deploy ends early.
-    if None in settled.values() or not managers_have(view, Capability.QUICK_ROLLOUTS):
+    if None in settled.values():
         return None
     # The leader's times bound those of the nodes, whose clocks may be behind.
     tried_since = max(canary.started_at, *(task.status.timestamp for task in tried.running))

@@ -112,7 +112,7 @@ def recording(
     email = stored.ingress_email
     if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
         email = wanted.ingress_email
-    joined = replace(stored, requests=requests, manager=wanted.manager, ingress_email=email)
+    joined = replace(stored, requests=requests, ingress_email=email)
     return (Update(joined),)
 
 

@@ -207,8 +207,7 @@ class ResponseCheck(LocalCluster):
             and not self._view.all_keyed(IngressSettings)
             and any(DOMAIN_LABEL in spec.labels for spec in specs)
         ):
-            # COMPAT(peer 0.2): It was not asked to turn the ingress on: a client before 0.3
-            # does that afterwards.
+            # The request has not asked to turn the ingress on.
             if self._rollout.is_rollback or self._rollout.is_of_settings:
                 self._ingress.note(
                     "No domain is reachable until an admin runs: shoal ingress on"

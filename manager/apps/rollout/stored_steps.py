@@ -144,7 +144,7 @@ def _orders(view: View, rollout: AppRollout) -> Mapping[str, StepOrder]:
     record = view.keyed(RolloutOrder, rollout.app)
     if record is not None and record.rollout == rollout.uid:
         return record.services
-    # COMPAT(peer 0.6): A manager before 0.7 plans all removals first.
+    # COMPAT(stored 0.6): A rollout that a manager before 0.7 stored has all removals first.
     others = [name for name, step in rollout.services.items() if step.action != Action.REMOVE]
     has_removals = len(others) < len(rollout.services)
     return dict.fromkeys(others, StepOrder(awaits_removals=True)) if has_removals else {}

@@ -137,7 +137,3 @@ def with_mounts(spec: ServiceSpec, mounts: Iterable[Mount]) -> ServiceSpec:
 
 def has_bind_volume(spec: ServiceSpec) -> bool:
     return any(bind_path(mount) for mount in mounts_in(spec))
-
-
-def mounts_image(spec: ServiceSpec) -> bool:
-    return any(mount.type == "image" for mount in mounts_in(spec))

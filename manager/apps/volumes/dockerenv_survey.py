@@ -5,13 +5,10 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.state.capabilities import has_capability
-from manager.state.lifecycle.dockerenv import nodes_without_dockerenv
 from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.routes.shoal_routes import VOLUME_DOCKERENV
 from shoal.model.apps.versions import short_name
-from shoal.model.capabilities import Capability
 from shoal.model.defaults import mounts_in
 from shoal.model.ids import NodeID
 from shoal.model.services import dockerenv
@@ -64,8 +61,7 @@ def _requests(
 ) -> Iterator[tuple[NodeID, str]]:
     templates = [source for source in sources if "{{" in source]
     for node in view.nodes():
-        # COMPAT(peer 0.5): Nodes before 0.6 are not asked.
-        if is_lost(node) or not has_capability(view, node, Capability.DOCKERENV):
+        if is_lost(node):
             continue
         record = view.keyed(NodeVolumes, node.id)
         query = [
@@ -80,11 +76,8 @@ def _requests(
             yield node.id, f"{VOLUME_DOCKERENV.path()}?{part}"
 
 
-def choose_default(view: View, spec: ServiceSpec, survey: Survey) -> Choice:
+def choose_default(spec: ServiceSpec, survey: Survey) -> Choice:
     """Choose for a new service. All its tasks must get the same, on whichever node."""
-    if old := nodes_without_dockerenv(view):
-        reason = f"node {old[0]} runs a release before Shoal 0.6"
-        return withholding(spec, reason, needs_upgrade=True)
     if volume := old_volume(spec, Default.UNLESS_OLD_VOLUME, survey):
         return withholding(spec, dockerenv.old_volume_reason(volume))
     has_only_paths = data_mounts(spec) and not volume_mounts(spec)
@@ -103,13 +96,13 @@ def old_volume(spec: ServiceSpec, default: Default, survey: Survey) -> str:
     return dockerenv.decide(spec.name, default, volumes).old_volume
 
 
-def withholding(spec: ServiceSpec, reason: str, *, needs_upgrade: bool = False) -> Choice:
+def withholding(spec: ServiceSpec, reason: str) -> Choice:
     """Return the choice for a service that must not get the file unasked."""
     container = spec.task_template.container_spec
     if container is None or dockerenv.DOCKERENV_LABEL in container.labels:
         return Choice(Default.WITHOUT)
     subject = f"service {short_name(spec)}"
-    warning = dockerenv.withheld_warning(subject, reason, needs_upgrade=needs_upgrade)
+    warning = dockerenv.withheld_warning(subject, reason)
     return Choice(Default.WITHOUT, (warning,))
 
 

@@ -11,39 +11,19 @@ from manager.apps.compose.project_binds import path_below
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
-from manager.state.capabilities import has_capability, managers_have
-from manager.state.view import View
 from shoal.model.apps.files.project_binds import BindRoot, content_digest
 from shoal.model.apps.files.sent_files import FileNames
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
-from shoal.model.capabilities import Capability
 from shoal.model.formats.wording import first_names
 
 _NAMED = 5
 
 
-def takes_edits(view: View) -> bool:
-    """Whether all managers know the image of edits."""
-    # COMPAT(peer 0.3): A leader before 0.4 would delete it.
-    return managers_have(view, Capability.FILE_EDITS)
-
-
-def with_sent(view: View, bind: BindRoot, root: Root, state: VolumeState) -> BindRoot:
+def with_sent(bind: BindRoot, root: Root, state: VolumeState) -> BindRoot:
     """Add what the client needs to find its edits; `state` was queried with the files."""
     if not root.state.is_written:
         return replace(bind, why_unlisted=f"no response from {', '.join(state.silent)}")
-    needed = Capability.FILE_EDITS
-    answered = {*state.copies, *state.silent}
-    old = sorted(
-        node.name
-        for node in view.nodes()
-        if node.manager is not None or node.name in answered
-        if not has_capability(view, node, needed)
-    )
-    if old:
-        why = f"that needs Shoal {needed.since}: upgrade {', '.join(old)}"
-        return replace(bind, why_unlisted=why)
     sent = tuple(copy.sent for copy in state.copies.values() if copy.sent is not None)
     unlisted = [n for n, copy in state.copies.items() if copy.is_written and copy.sent is None]
     why = ""

@@ -52,8 +52,8 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
 async def _states(
     node: Node, paths: Sequence[str], queries: NodeQueries
 ) -> Mapping[str, PathState]:
-    def unknown(why: str, *, is_old: bool = False) -> dict[str, PathState]:
-        state = PathState(kind=PathKind.UNKNOWN, error=why, is_node_too_old=is_old)
+    def unknown(why: str) -> dict[str, PathState]:
+        state = PathState(kind=PathKind.UNKNOWN, error=why)
         return dict.fromkeys(paths, state)
 
     if node.state is NodeState.DOWN:
@@ -63,9 +63,6 @@ async def _states(
         status, body = await queries.get(node.id, f"{HOST_PATHS.path()}?{query}")
     except ClusterError:
         return unknown("it does not respond")
-    # COMPAT(peer 0.2): A worker of 0.2 rejects this as a manager's route.
-    if status in (404, 501, 503):
-        return unknown("it runs a version before 0.3", is_old=True)
     if status != 200:
         return unknown(f"status {status}")
     try:

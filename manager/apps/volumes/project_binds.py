@@ -73,13 +73,13 @@ class ProjectBinds:
                 excluded=_outermost(layout.volumes_below(path)),
                 is_new=root.volume is not None and not root.state.exists,
                 is_written=root.state.may_be_written,
-                takes_edits=file_edits.takes_edits(self._view),
+                takes_edits=True,
                 known=tuple(sorted(root.reusable)),
             )
             for path, root in roots.items()
         ]
         return [
-            file_edits.with_sent(self._view, bind, roots[bind.path], sent[bind.volume])
+            file_edits.with_sent(bind, roots[bind.path], sent[bind.volume])
             if bind.volume in sent
             else bind
             for bind in found

@@ -14,14 +14,12 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.state.capabilities import has_capability
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.service_steps import ServiceSteps
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.versions import app_of
-from shoal.model.capabilities import Capability
 from shoal.model.container import DriverConfig, Mount
 from shoal.model.errors import ClusterError
 from shoal.model.nodes.plugins import is_volume_plugin, short_name
@@ -122,7 +120,6 @@ def _mismatch(
 ) -> Mismatch | None:
     copies: list[tuple[str, str]] = []
     differences: set[str] = set()
-    old_nodes: set[str] = set()
     for node, volumes in answers:
         for volume in _last_known(view, node, declared) if volumes is None else volumes:
             is_meant = may_be_same(declared.source, volume.name)
@@ -131,11 +128,8 @@ def _mismatch(
             if not _takes_options(declared, volume):
                 copies.append((volume.name, node.name))
                 differences |= differing
-            elif not has_capability(view, node, Capability.VOLUME_OPTIONS):
-                # COMPAT(peer 0.5): A node before 0.6 keeps the volume's options.
-                old_nodes.add(node.name)
     if not copies:
-        return _needing_upgrade(declared, old_nodes) if old_nodes else None
+        return None
     hosts = ", ".join(sorted({host for _, host in copies}))
     removals = "; ".join(f"shoal volume rm {join((v, '--node', h))}" for v, h in sorted(copies))
     stop = "".join(f"{command}; " for command in _stop_commands(view, declared.source))
@@ -154,15 +148,6 @@ def _takes_options(declared: _Declared, volume: ListedVolume) -> bool:
         and follows_tasks(volume.labels or {}, declared.labels)
         and can_change(volume.options or {}, declared.wanted.options)
     )
-
-
-def _needing_upgrade(declared: _Declared, nodes: Iterable[str]) -> Mismatch:
-    needed = Capability.VOLUME_OPTIONS
-    sentence = (
-        f"volume {declared.source}: {needed.wording} needs Shoal {needed.since} on the"
-        f" nodes that have it: upgrade {', '.join(sorted(nodes))}, or give it a new name"
-    )
-    return Mismatch(sentence, declared.is_new)
 
 
 def _stop_commands(view: View, source: str) -> Iterator[str]:

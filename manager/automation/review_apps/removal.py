@@ -131,14 +131,9 @@ class ReviewRemoval:
         for name in sorted(names):
             with suppress(NotFound):
                 await remove_volume(self._agents, node, name)
-        # COMPAT(peer 0.3): A node before 0.4 lacks the route, and deletes unused copies of
-        # images by itself.
-        with suppress(NotFound):
-            digests = msgspec.json.encode(
-                ReviewFiles(digests=tuple(_own_digests(self._view, app)))
-            )
-            target = REVIEW_FILES_REMOVE.path(app=app)
-            await call_node(self._agents, node, "POST", target, digests)
+        files = ReviewFiles(digests=tuple(_own_digests(self._view, app)))
+        target = REVIEW_FILES_REMOVE.path(app=app)
+        await call_node(self._agents, node, "POST", target, msgspec.json.encode(files))
 
     async def _commit(self, changes: list[Change], reason: str) -> None:
         await self._context.commit.write([Group(tuple(changes), reason)])

@@ -8,7 +8,6 @@ from shlex import quote
 
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.service_checks.replicated_volumes import check_managers
 from manager.operations.wait_until import wait_until
 from manager.orchestration.replication import nodes
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
@@ -78,7 +77,6 @@ async def replicate(tools: JobTools, volume: RestoredVolume, labels: Mapping[str
 
 
 def _check_nodes(view: View, volume: RestoredVolume, size: int) -> None:
-    check_managers(view)
     sizes = {volume.volume: size}
     specs = [service.spec for service in services_using(view, volume.volume)]
     if not nodes.best_for_copies(view, sizes, specs, [volume.node_id]):

@@ -314,17 +314,10 @@ class NodeJobs:
         show: Show | None = None,
     ) -> tuple[JobEvent, AsyncIterator[JobEvent]]:
         """Return a job's result and later events. Its request is open until `stack` closes."""
-        too_old = "a Shoal older than 0.3, which has no scheduled backups of volumes"
-        if route is shoal_routes.JOB_TEST:
-            too_old = "a Shoal older than 0.4, which has no restore tests"
-        if route is shoal_routes.JOB_EMPTY:
-            too_old = "a Shoal older than 0.7, which cannot delete the present data first"
-        if route is shoal_routes.JOB_SWITCH:
-            too_old = "a Shoal older than 0.5, which cannot upgrade a database"
         shown = ""
         copy = current_copy() or CopyWatch(None)
         copy.volume, copy.node = _volume_of(job), self._name(node)
-        events = job_events(self._agents, self._node(node), route, job, JobEvent, too_old)
+        events = job_events(self._agents, self._node(node), route, job, JobEvent)
         async for event in await stack.enter_async_context(aclosing(events)):
             if event.error:
                 raise FailedPrecondition(event.error)

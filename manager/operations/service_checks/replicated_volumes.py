@@ -5,10 +5,7 @@ from collections.abc import Iterator
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import why_not_for_copies
 from manager.orchestration.scheduler.replicated_volumes import exists
-from manager.state.capabilities import has_capability
 from manager.state.view import View
-from shoal.model.capabilities import Capability
-from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
 from shoal.model.replication.records import COPIES, ReplicatedVolume
@@ -38,7 +35,7 @@ def check_replicated_volumes(view: View, spec: ServiceSpec, present: Service | N
     asked = labelled_volumes(present.spec) if present else ()
     new = new_volumes(view, spec)
     added = [name for name in new if name not in asked]
-    if added and (reason := _old_managers(view) or _why_too_few_nodes(view, spec, new)):
+    if added and (reason := _why_too_few_nodes(view, spec, new)):
         raise failed_precondition(f"volume {added[0]} cannot be replicated: {reason}")
 
 
@@ -54,27 +51,6 @@ def _use_errors(view: View, spec: ServiceSpec) -> Iterator[str]:
 def new_volumes(view: View, spec: ServiceSpec) -> list[str]:
     """Return the replicated volumes that a spec creates: they are labelled, and on no node."""
     return [name for name in labelled_volumes(spec) if not exists(view, name)]
-
-
-def check_managers(view: View) -> None:
-    if reason := _old_managers(view):
-        raise FailedPrecondition(reason)
-
-
-def _old_managers(view: View) -> str:
-    """Name the managers that would ignore a replicated volume when they become the leader."""
-    old = [
-        n
-        for n in view.nodes()
-        if n.manager and not has_capability(view, n, Capability.REPLICATED_VOLUMES)
-    ]
-    if not old:
-        return ""
-    names = ", ".join(sorted(node.name for node in old))
-    return (
-        "replicated volumes need Shoal 0.3 on all managers: upgrade"
-        f" {names}. If that is done, try again in a few seconds"
-    )
 
 
 def _why_too_few_nodes(view: View, spec: ServiceSpec, new: list[str]) -> str:

@@ -5,12 +5,10 @@ The default is stored when a service is created.
 COMPAT(stored 0.5): Services from before 0.6 have none.
 """
 
-from manager.state.capabilities import has_capability
 from manager.state.view import View
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
-from shoal.model.capabilities import Capability
 from shoal.model.objects import Service
 from shoal.model.services.dockerenv import AppDockerenv, Default, ServiceDockerenv
 
@@ -30,11 +28,3 @@ def default_of(view: View, service: Service | None) -> Default:
     return (
         record.services.get(service.spec.name, Default.WITHOUT) if record else Default.WITHOUT
     )
-
-
-def nodes_without_dockerenv(view: View) -> list[str]:
-    """Return the nodes that lack it in a partly upgraded cluster, also if they are down."""
-    # COMPAT(peer 0.5): Nodes before 0.6 create no `/.dockerenv`.
-    nodes = [node for node in view.nodes() if node.description is not None]
-    old = [node.name for node in nodes if not has_capability(view, node, Capability.DOCKERENV)]
-    return sorted(old) if len(old) < len(nodes) else []

@@ -6,7 +6,6 @@ from shlex import quote
 import msgspec
 
 from manager.operations.lookup import find_node
-from manager.operations.service_checks.replicated_volumes import check_managers
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import (
     best_for_copies,
@@ -86,7 +85,6 @@ def plan_replication(
     view: View, request: ReplicateRequest, inspected: Mapping[str, PlainVolume]
 ) -> RequestPlan:
     """Plan the conversion; `inspected` has each of `volumes_to_convert`."""
-    check_managers(view)
     nodes, plan = volumes_to_convert(view, request), RequestPlan()
     for name in request.volumes:
         if (node := nodes.get(name)) is None:

@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from manager.operations.lookup import find_node
-from manager.operations.service_checks.replicated_volumes import check_managers
 from manager.orchestration.replication.groups import VolumeGroup, group_of
 from manager.orchestration.replication.nodes import copy_on, why_not_for_copies, why_not_primary
 from manager.orchestration.replication.older_copies import is_older
@@ -63,7 +62,6 @@ def _node(view: View, text: str, field: str) -> Node:
 
 
 def _check_target(view: View, group: VolumeGroup, target: Node) -> None:
-    check_managers(view)
     sizes = {volume.name: volume.record.size for volume in group.volumes}
     why = why_not_primary(view, target, group.specs)
     if why := why or why_not_for_copies(view, target, sizes, ()):
@@ -88,7 +86,6 @@ def plan_promotion(view: View, request: PromoteRequest) -> RequestPlan:
     node = _node(view, request.node, "Node")
     named = [find_replicated(view, name).name for name in request.volumes]
     plan = RequestPlan(node=node.name)
-    check_managers(view)
     for volume in group_of(view, named).volumes:
         is_in_use = is_confirmed(view, volume) and volume.record.primary == node.id
         if is_in_use and not is_older(view, node.id, volume.record):

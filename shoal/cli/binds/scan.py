@@ -105,7 +105,7 @@ def scan_root(
         if scan.edits.tracked:
             scan.git_files, scan.is_data_only = frozenset(scan.edits.tracked), False
     _Walk(scan, stop).run()
-    if root.takes_edits and sum(e.size for e in scan.untracked) > MAX_KEPT_UNTRACKED_BYTES:
+    if sum(e.size for e in scan.untracked) > MAX_KEPT_UNTRACKED_BYTES:
         scan.edits.entries = settings_among(source, scan.untracked)
     return scan
 

@@ -1,6 +1,4 @@
 """The last step of a deploy: checks the ingress, certificates, and that services respond.
 
 The stored rollout runs it. A request or the CLI does only if no rollout has.
-
-COMPAT(peer 0.3): A leader before 0.4 does not run it.
 """

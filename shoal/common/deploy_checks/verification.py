@@ -24,11 +24,6 @@ class Routing(NamedTuple):
     problems: Mapping[str, str]
 
 
-def needs_check(verdict: Verdict) -> bool:
-    """Whether `verify` is left to do. A held deploy is checked when it is promoted."""
-    return verdict.succeeded and not (verdict.is_held or verdict.is_verified)
-
-
 async def verify(
     cluster: AppCluster,
     verdict: Verdict,
@@ -70,8 +65,7 @@ def _last_working(history: Sequence[HistoryEntry], version: int) -> int:
         entry.version
         for entry in history
         if entry.version < version and not entry.failed
-        # COMPAT(peer 0.3): Older managers may report neither a state nor a release.
-        if entry.state in ("", VersionState.DEPLOYED) and not 0 < release == entry.release
+        if entry.state == VersionState.DEPLOYED and entry.release != release
     )
     return max(working, default=0)
 

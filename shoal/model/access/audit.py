@@ -43,8 +43,6 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
     name: str
     via: str = ""
     origin: str = ""
-    # COMPAT(peer 0.2): The apps are no field of their own: a daemon before 0.3 would drop it,
-    # and so lift the limit.
     role: str = ""
 
     @property

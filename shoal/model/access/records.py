@@ -70,11 +70,7 @@ class User(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AppUser(User, frozen=True, kw_only=True, gc=False):
-    """A user or token that is limited to apps.
-
-    COMPAT(peer 0.2): It has its own table, because a manager of 0.2 would take a `User` for an
-    unlimited one.
-    """
+    """A user or token that is limited to apps."""
 
     table: ClassVar[str] = "app-user"
 
@@ -105,8 +101,7 @@ class OidcProvider(KeyedObject, frozen=True, kw_only=True, gc=False):
 class OidcEmailTrust(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Marks the OIDC provider with this `stamp` as trusted for unverified email addresses.
 
-    COMPAT(peer 0.2): If a manager before 0.3 replaces the provider, the stamp changes and this
-    no longer applies.
+    If the provider is replaced, the stamp changes and this no longer applies.
     """
 
     table: ClassVar[str] = "oidc-email-trust"

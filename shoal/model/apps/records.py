@@ -96,8 +96,6 @@ class FileImageEdits(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The edits of images that were made in an app's stored Compose files, keyed by app name.
 
     Each is a copy of an entry of `AppEdits`. A copy whose entry is gone has no effect.
-
-    COMPAT(peer 0.3): Managers before 0.4 would drop a new field of `AppEdits`.
     """
 
     table = "app-file-image-edits"

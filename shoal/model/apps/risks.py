@@ -59,7 +59,7 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
     kind: str
     service: str
     message: str
-    # COMPAT(peer 0.5): Empty from managers before 0.6.
+    # COMPAT(stored 0.5): Empty in the waiting risks of a git branch from before 0.6.
     id: str = ""
 
     @property
@@ -69,7 +69,7 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
 
     def is_among(self, confirmed: Collection[str]) -> bool:
         """Whether it is accepted."""
-        # COMPAT(peer 0.5): Clients before 0.6 accept a risk by its message.
+        # COMPAT(stored 0.5): A git branch from before 0.6 has the messages of accepted risks.
         return self.confirmation in confirmed or self.message in confirmed
 
     @property

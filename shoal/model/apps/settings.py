@@ -60,7 +60,7 @@ class ProjectVariables(SwarmJSON, frozen=True, kw_only=True):
     derived: Mapping[str, str] = field(default_factory=dict)
     env_files: Mapping[str, Mapping[str, str | None]] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
-    # COMPAT(peer 0.2): A client of 0.2 does not send these fields.
+    # COMPAT(stored 0.2): A project that a client of 0.2 sent has none of these fields.
     is_complete: bool = False
 
 

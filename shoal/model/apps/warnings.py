@@ -1,9 +1,7 @@
 """Notices about a project, and the wire format of warnings, which the user should act on. Pure.
 
-A manager keeps warnings in fields of their own. Clients print them after everything else.
-
-COMPAT(peer 0.3): They travel as notices with a prefix, so that clients before 0.4 show them
-too.
+A manager keeps warnings in fields of their own, and sends them as notices with a prefix.
+Clients print them after everything else.
 """
 
 from collections.abc import Iterable

@@ -20,7 +20,7 @@ from shoal.model.formats.json_names import fold_keys
 T = TypeVar("T")
 _DOCKER_HUB = frozenset({"index.docker.io", "registry-1.docker.io", DEFAULT_DOMAIN})
 _TO_URL_SAFE = str.maketrans("+/", "-_")
-# COMPAT(peer 0.2): A field that versions up to 0.2.0 neither write nor read.
+# COMPAT(stored 0.2): Logins that versions up to 0.2.0 stored lack this field.
 _BOUND_TO = "boundto"
 
 
@@ -76,7 +76,7 @@ def decode_auth(header: str) -> RegistryAuth | None:
 
 
 def encode_auth(auth: RegistryAuth) -> str:
-    """Return credentials as a header that every version of Shoal can read."""
+    """Return credentials as the value of `X-Registry-Auth`."""
     return _encode(auth)
 
 

@@ -106,8 +106,7 @@ def review_app_name(app: str, name: str) -> str:
 
 def review_scope(app: str) -> str:
     """Return the name for all of an app's review apps, in user limits and shared settings."""
-    # COMPAT(peer 0.3): No app can have that name, so a manager before 0.4 grants nothing with
-    # it.
+    # No app can have that name.
     return app + SCOPE_SUFFIX
 
 

@@ -169,13 +169,12 @@ def with_users(labels: Mapping[str, str], users: Users | None) -> dict[str, str]
     return own if users is None else own | {USERS_KEY: format_users(users)}
 
 
-def withheld_warning(subject: str, reason: str, *, needs_upgrade: bool = False) -> str:
+def withheld_warning(subject: str, reason: str) -> str:
     """Return the warning for a new service or container that gets no `/.dockerenv`."""
-    when = " once all nodes are upgraded" if needs_upgrade else ""
     return (
         f"{subject} gets no /.dockerenv, because {reason}. With that file, a program may look"
-        f" for its data elsewhere. Set the container label {DOCKERENV_LABEL}=true to get it"
-        f"{when}, or =false to do without it"
+        f" for its data elsewhere. Set the container label {DOCKERENV_LABEL}=true to get it,"
+        " or =false to do without it"
     )
 
 

@@ -119,14 +119,6 @@ def has_fixed_address(spec: ServiceSpec) -> bool:
     )
 
 
-def has_lan_route(spec: ServiceSpec) -> bool:
-    """Whether the service asks for the default route of one of its networks."""
-    return any(
-        option_of(attachment.driver_opts, DEFAULT_ROUTE) == "true"
-        for attachment in spec.task_template.networks
-    )
-
-
 def has_endpoint_options(spec: ServiceSpec) -> bool:
     """Whether the service uses any of `OPTIONS`."""
     return any(

@@ -61,7 +61,6 @@ class EncryptionConfig(SwarmJSON, frozen=True, kw_only=True):
     auto_lock_managers: bool = always(False)
 
 
-# COMPAT(peer 0.3): Managers before 0.4 keep a label, also in backups.
 NAME_LABEL = "io.shoal.cluster.name"
 """The label of a cluster's spec that has its name."""
 

@@ -70,7 +70,7 @@ async def test_deployer_cannot_use_an_admins_copy_of_a_privileged_sidecar(port):
     await port.as_root(
         "POST /services/create", service() | {"Name": "shop_s", "Labels": labels}
     )
-    runs = Runs(port.manager.operations, SystemClock(), None, "shop")
+    runs = Runs(port.manager.operations, SystemClock(), "shop")
     copy = await runs.create_for_copy(CopyRequest(service="s", slot=1))
     deployer, shown = (
         await port.certificate("deployer"),

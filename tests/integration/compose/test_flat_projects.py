@@ -1,9 +1,6 @@
-"""Stored variables and the projects of a client before 0.3."""
-
-import pytest
+"""Stored variables and the stored projects that a client before 0.3 has sent."""
 
 from shoal.model.api.apps.settings import SettingsList
-from shoal.model.errors import FailedPrecondition
 from tests.integration.compose.settings_app import SettingsApp, _loaded, with_app
 
 SHOP = """\
@@ -15,8 +12,8 @@ services:
 FILES = {".env": "PASSWORD=old-word\nURL=db://app:${PASSWORD}@db", "job.env": "X=${PASSWORD}"}
 
 
-async def deploy_with_old_client(app: SettingsApp, text: str = SHOP, **shell: str) -> None:
-    project = _loaded({"compose.yaml": text, **FILES}, shell, SettingsList())
+async def deploy_with_old_client(app: SettingsApp, text: str = SHOP) -> None:
+    project = _loaded({"compose.yaml": text, **FILES}, {}, SettingsList())
     await app.cluster.deploy(project.document, written=project.written)
 
 
@@ -37,14 +34,3 @@ async def test_variable_whose_old_value_is_unknown_gets_a_notice(app: SettingsAp
     await deploy_with_old_client(app, SHOP.replace("[PASSWORD]", "[]"))
     await app.set(PASSWORD="new-word")
     assert "builds other entries from PASSWORD" in app.notices
-
-
-@with_app
-async def test_old_client_does_not_bring_back_an_old_value(app: SettingsApp):
-    await app.set(PASSWORD="new-word")
-    await app.deploy(SHOP, FILES)
-    with pytest.raises(FailedPrecondition, match="URL is built from PASSWORD"):
-        await deploy_with_old_client(app)
-    await deploy_with_old_client(app, PASSWORD="new-word")
-    assert "warning: a `shoal` command before 0.3" in app.cluster.notices
-    assert app.env("web") == {"URL": "db://app:new-word@db"}

@@ -73,7 +73,7 @@ async def test_largest_specs_can_be_updated_and_rolled_back(app):
 @with_app
 async def test_one_off_task_has_no_journal(app):
     await deploy(app, "web:1")
-    runs = Runs(app.operations, app.clock, app.cluster.answer, APP)
+    runs = Runs(app.operations, app.clock, APP)
     await runs.create(RunRequest(service="web", detach=True))
     await asyncio.sleep(5)
 

@@ -6,15 +6,10 @@ from msgspec.structs import replace
 
 from manager.apps.history.source_history import app_files
 from manager.apps.history.stored_compose_files import file_changes, read_files
-from manager.store import keys
-from manager.store.codec import encode
-from manager.store.kv import Put
 from shoal.model.api.apps.services import ServiceChange
 from shoal.model.apps.files.compose_files import app_owner
 from shoal.model.apps.settings import VersionSources
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete
-from shoal.model.objects import NodeReport
 from tests.integration.compose.settings_app import with_app
 from tests.integration.compose.test_app_rules import docker_update
 from tests.integration.compose.test_fixes import fixes
@@ -23,16 +18,6 @@ from tests.unit.manager.apps.app_cluster import APP
 
 ONE = "# one\nservices:\n  db:\n    image: db\n  web:\n    image: web:1\n"
 TWO = ONE.replace("one", "two").replace(":1", ":2")
-
-
-async def upgrade_nodes(app):
-    for node in list(app.cluster.memory.nodes()):
-        engine = replace(node.description.engine, plugins=(OWN_CAPABILITIES,))
-        report = NodeReport(
-            description=replace(node.description, engine=engine), addr=node.addr
-        )
-        put = Put(keys.describe_key(node.id).encode(), encode(report))
-        await app.cluster.manager.kv.txn((), (put,))
 
 
 def text(app):
@@ -45,7 +30,6 @@ def old_copy(app):
 
 @with_app
 async def test_files_follow_deploys_edits_and_rollbacks(app):
-    await upgrade_nodes(app)
     await app.deploy(ONE)
     await app.deploy(TWO, services=("web",))
     await app.set("db", MODE="a")
@@ -61,7 +45,6 @@ async def test_files_follow_deploys_edits_and_rollbacks(app):
 
 @with_app
 async def test_fix_appears_in_the_files_and_a_failed_one_does_not(app):
-    await upgrade_nodes(app)
     await app.deploy(ONE)
     for image in ("web:3", "crash"):
         await fixes(app).change(ServiceChange(image=image))
@@ -71,18 +54,17 @@ async def test_fix_appears_in_the_files_and_a_failed_one_does_not(app):
 
 
 @with_app
-async def test_older_managers_share_the_files_until_all_are_upgraded(app):
+async def test_files_that_0_2_stored_for_the_app_move_to_their_version(app):
     memory, manager = app.cluster.memory, app.cluster.manager
     await app.deploy(ONE)
     await app.deploy(TWO)
     await app.rollback()
-    assert old_copy(app).texts["compose.yaml"] == ONE
-    edited = replace(old_copy(app), texts={"compose.yaml": f"{ONE}# by 0.2\n"})
+    files = app_files(memory, manager.sealer, APP)
+    edited = replace(files, texts={"compose.yaml": f"{ONE}# by 0.2\n"})
     await manager.write(
         *file_changes(memory, manager.sealer, app_owner(APP), edited, app.clock.now()),
         *map(Delete, memory.all_keyed(VersionSources)),
     )
-    await upgrade_nodes(app)
     assert "by 0.2" in text(app)
     await app.deploy(TWO)
     assert (text(app), old_copy(app)) == (TWO, None)

@@ -5,7 +5,6 @@ Files are parsed and generated in threads, because a large app takes seconds.
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from functools import partial
 from urllib.parse import quote
 
 import msgspec
@@ -20,7 +19,6 @@ from manager.apps.api_views.service_versions import kept_spec, spec_versions
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.editor import EditedFiles, Editor, EditorSettings, base_of
 from manager.apps.commands.editor_settings import editor_settings, value_masks
-from manager.apps.commands.request_check import RequestCheck
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.admin_only_stand_ins import withheld_from_caller, withheld_variables
 from manager.apps.files.variable_references import ValueMasks
@@ -49,7 +47,7 @@ from shoal.model.api.problems import Request
 from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.files.compose_files import WrittenProject, service_owner
 from shoal.model.apps.settings import AppSettings
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import app_of
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Group
 from shoal.model.defaults import image_of, image_registry
@@ -70,7 +68,6 @@ class SourceHandlers:
         self._sealer = backend.operations.sealer
         self._ask_agent = backend.ask_agent
         self._deployer = Deployer(backend.operations, backend.clock, self._ask_agent)
-        self._check = RequestCheck(backend.operations, self._deployer)
 
     @handles(shoal_routes.SERVICE_SOURCE)
     async def service(self, call: Call) -> web.StreamResponse:
@@ -163,10 +160,7 @@ class SourceHandlers:
             rollout = await self._deployer.begin(intent, timeout, early.announce)
         except ClusterError as error:
             return await early.refuse(error)
-        names = [short_name(spec) for spec in _specs(edit.intent.app)]
-        verify = partial(self._check.send_verified, names=names, timeout=timeout)
-        notices = edit.intent.app.notices
-        return await roll_out(call, rollout, notices, verify if names else None, early)
+        return await roll_out(call, rollout, edit.intent.app.notices, early=early)
 
     @handles(shoal_routes.SERVICE_SAVE_SOURCE)
     async def keep_text(self, call: Call) -> web.StreamResponse:

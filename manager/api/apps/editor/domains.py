@@ -9,13 +9,11 @@ from manager.api.apps.editor.settings_rollout import SettingsRollouts
 from manager.api.backend import Backend
 from manager.apps.api_views import domains as listing
 from manager.apps.history.versions import missing_app
-from manager.apps.plan.node_versions import require_new_managers, require_new_nodes
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.domains import DashboardDomainRequest, DomainChange, DomainStatus
 from shoal.model.api.routes import shoal_routes
-from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition
 
 
@@ -25,14 +23,11 @@ class DomainHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._view = backend.operations.memory
-        self._ask_agent = backend.ask_agent
         self._rollouts = SettingsRollouts(backend)
 
     @handles(shoal_routes.DOMAIN_CHANGE)
     async def change(self, call: Call) -> web.StreamResponse:
         request = await call.body(DomainChange)
-        if request.add:  # an older manager would deploy the app without them
-            await require_new_managers(self._view, self._ask_agent, Capability.APP_DOMAINS)
         return await self._rollouts.apply_domains(call, call.parts["app"], request)
 
     @handles(shoal_routes.DOMAIN_LIST)
@@ -54,9 +49,6 @@ class DomainHandlers:
         access = self._backend.access
         await self._backend.operations.barrier.wait()
         access.domain.checked(request.domain)
-        await require_new_nodes(
-            self._ask_agent, list(self._view.nodes()), Capability.DASHBOARD_DOMAIN
-        )
         status = ingress_status(self._view)
         if status.configured and not status.on:
             raise FailedPrecondition("the ingress was turned off: run `shoal ingress on` first")

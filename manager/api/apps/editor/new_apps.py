@@ -10,7 +10,6 @@ from manager.api.apps.editor.verdicts import check_email
 from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.new_app import deploy_request
-from manager.apps.commands.request_check import RequestCheck
 from manager.apps.files.admin_only_stand_ins import withheld_from_caller
 from manager.apps.files.pasted_project import PastedProject, read_pasted
 from manager.apps.history.settings import read_settings
@@ -18,7 +17,6 @@ from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.preview import ingress_notices
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
-from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.api.apps.new_apps import NewApp, NewAppPreview
 from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import Conflict
@@ -31,7 +29,6 @@ class NewAppHandlers:
         self._operations = backend.operations
         self._view = backend.operations.memory
         self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
-        self._check = RequestCheck(backend.operations, self._deployer)
 
     @handles(shoal_routes.APP_NEW_PREVIEW)
     async def preview(self, call: Call) -> web.StreamResponse:
@@ -69,15 +66,7 @@ class NewAppHandlers:
         self._check_unused(app)  # finding the images took time
         rollout = await self._deployer.begin(intent, request.timeout)
         response, send = await lasting_stream(call, intent.app.notices)
-
-        async def verify(event: DeployEvent) -> None:
-            if (verdict := event.verdict) is None:
-                return await send(event)
-            return await self._check.send_verified(
-                send, verdict, (), request.timeout, request.email
-            )
-
-        await rollout.run(verify)
+        await rollout.run(send)
         return response
 
     async def _project(self, app: str, request: NewApp) -> PastedProject:

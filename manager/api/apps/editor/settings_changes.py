@@ -8,12 +8,10 @@ from manager.api.apps.editor.settings_rollout import SettingsRollouts
 from manager.api.backend import Backend
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.history.settings import SECRET, VARIABLE
-from manager.apps.plan.node_versions import require_new_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.settings import SecretsChange, VariablesChange
 from shoal.model.api.routes import shoal_routes
-from shoal.model.capabilities import Capability
 
 
 class SettingsChangeHandlers:
@@ -23,19 +21,14 @@ class SettingsChangeHandlers:
         self._backend = backend
         self._rollouts = SettingsRollouts(backend)
 
-    async def _requests(self, app: str) -> SettingsRequests:
-        """An older manager would deploy the app without its settings."""
-        backend = self._backend
-        requests = SettingsRequests(backend.operations, backend.clock, app)
-        feature = Capability.APP_SETTINGS
-        await require_new_managers(backend.operations.memory, backend.ask_agent, feature)
-        return requests
+    def _requests(self, app: str) -> SettingsRequests:
+        return SettingsRequests(self._backend.operations, self._backend.clock, app)
 
     @handles(shoal_routes.VARIABLES_CHANGE)
     async def variables(self, call: Call) -> web.StreamResponse:
         app = call.parts["app"]
         request = await call.body(VariablesChange)
-        requests = await self._requests(app)
+        requests = self._requests(app)
         checked = await requests.of_variables(request)
         audit = partial(requests.audit, "variable", checked)
         return await self._rollouts.apply(
@@ -46,7 +39,7 @@ class SettingsChangeHandlers:
     async def secrets(self, call: Call) -> web.StreamResponse:
         app = call.parts["app"]
         request = await call.body(SecretsChange)
-        requests = await self._requests(app)
+        requests = self._requests(app)
         checked = await requests.of_secrets(request)
         audit = partial(requests.audit, "secret", checked)
         return await self._rollouts.apply(

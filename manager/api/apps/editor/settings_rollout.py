@@ -53,7 +53,7 @@ class SettingsRollouts:
         if when_stored is not None:
             await when_stored()
         response, send = await lasting_stream(call, notices, early)
-        await rollout.run(send, partial(self._check.send_verified, timeout=options.timeout))
+        await rollout.run(send)
         return response
 
     async def apply_domains(
@@ -78,8 +78,13 @@ class SettingsRollouts:
             return await early.refuse(error)
         response, send = await lasting_stream(call, early=early)
         seconds = request.timeout or DOMAIN_SECONDS
-        verify = partial(self._check.send_verified, timeout=seconds, email=request.email)
-        await rollout.run(send, verify, edit.service)
+        verify = partial(
+            self._check.send_verified,
+            names=[edit.service],
+            timeout=seconds,
+            email=request.email,
+        )
+        await rollout.run(send, verify if edit.service else None)
         return response
 
     def _rollout(self, intent: ChangeSettings, options: SettingsChange) -> SettingsRollout:

@@ -7,7 +7,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent
 from manager.apps.api_views.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import (
@@ -17,14 +16,11 @@ from manager.apps.plan.canary.eligibility import (
 )
 from manager.apps.plan.canary.live_changes import hold_risks, risks_before_build
 from manager.apps.plan.dry_run import Simulation
-from manager.apps.plan.node_versions import old_nodes
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.ingress.traefik_service import ingress_nodes
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from manager.store.tables import Tables
 from shoal.common.clock import monotonic
@@ -32,7 +28,6 @@ from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
 from shoal.model.canary.settings import MAX_SHARE, Judged, canary_settings
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Create, Delete
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import IdSource, ServiceID
@@ -52,7 +47,6 @@ async def with_canaries(
     target: Target,
     plan: DeployPlan,
     operations: Operations,
-    ask_agent: AskAgent,
     now: datetime,
 ) -> DeployPlan:
     """Return the plan with the services that hold, and with what to tell of canaries."""
@@ -62,7 +56,6 @@ async def with_canaries(
     plan = replace(plan, notices=(*plan.notices, *notices))
     if target.restores or not options.holds:
         return plan
-    await require_canary_nodes(view, ask_agent)
     what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
     if target.deploy and target.deploy.is_unbuilt:
         detail = f"which services get {what} is known only after the build"
@@ -130,41 +123,18 @@ def _check_options(options: CanaryOptions) -> None:
         )
 
 
-async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
-    """Raise `FailedPrecondition` if a manager or an ingress node is too old for canaries."""
-    if why := await _why_nodes_cannot(view, ask_agent):
-        raise FailedPrecondition(why)
-
-
-async def _why_nodes_cannot(view: View, ask_agent: AskAgent) -> str:
-    """Return which nodes to upgrade for a canary, or "". An upgrade keeps the old Traefik."""
-    managers, proxies = (n for n in view.nodes() if n.manager is not None), ingress_nodes(view)
-    nodes = {node.id: node for node in (*managers, *proxies)}
-    ready = (node for node in nodes.values() if counts_as_ready(view, node))
-    old = await old_nodes(ask_agent, ready, Capability.CANARIES)
-    if not old:
-        return ""
-    then = f", then run {_REPLACE_TRAEFIK}" if any(n.name in old for n in proxies) else ""
-    return f"a canary needs Shoal 0.3: upgrade {', '.join(old)}{then}"
-
-
-async def automatic_notices(
-    view: View, target: Target, plan: DeployPlan, ask_agent: AskAgent
-) -> list[str]:
+def automatic_notices(view: View, target: Target, plan: DeployPlan) -> list[str]:
     """Return for a dry run which services get an automatic canary, as `gate` would decide."""
     if target.restores or target.intent.canary.skip or target.intent.canary.holds:
         return []
     notices = []
-    of_nodes: str | None = None
     updates = (step for step in plan.services if step.action is Action.UPDATE)
     for step in filter(_is_judged, updates):
         why = why_canary_is_missing(view, step)
         if not why:
             if step.before is None or why_not_meant(view, step):
                 continue
-            if of_nodes is None:
-                of_nodes = await _why_nodes_cannot(view, ask_agent)
-            why = of_nodes or obstacle(view, step.spec, step.before, plan.version)
+            why = obstacle(view, step.spec, step.before, plan.version)
         outcome = f"no canary: {why}" if why else "a canary before its update"
         notices.append(f"service {short_name(step.spec)} gets {outcome}")
     return notices

@@ -19,10 +19,7 @@ _SECONDS = 10.0
 
 
 class Evidence:
-    """The queries of one plan. None stands for no answer.
-
-    COMPAT(peer 0.4): An agent before 0.5 gives no answer.
-    """
+    """The queries of one plan. None stands for no answer."""
 
     def __init__(self, me: NodeID, ask: AskAgent) -> None:
         self._me = me

@@ -70,7 +70,7 @@ def doubtful(mismatch: Mismatch, hostname: str, doubt: str) -> str:
 def why_unread(node: Node) -> str:
     if is_lost(node):
         return f"node {node.hostname} is down"
-    return f"node {node.hostname} could not read them, or runs a version before 0.5"
+    return f"node {node.hostname} could not read them"
 
 
 def unchecked(change: str, reason: str) -> str:

@@ -45,7 +45,6 @@ class Circumstances(NamedTuple):
         is_whole: the plan gives all services of the project or version their specs.
         left_out: the services of the project that the deploy does not name.
         may_start_first: the services that the user has not made stop-first.
-        has_new_managers: every manager knows `KeptNetworks` and `RolloutOrder`.
     """
 
     listening: frozenset[str] = frozenset()
@@ -59,7 +58,6 @@ class Circumstances(NamedTuple):
     is_whole: bool = False
     left_out: frozenset[str] = frozenset()
     may_start_first: frozenset[str] = frozenset()
-    has_new_managers: bool = False
 
 
 class AppChange:

@@ -246,7 +246,7 @@ class Drops:
         A hold has no end, so there a second stop is the smaller harm.
         """
         view, known = self._change.view, self._known
-        if not (known.has_new_managers and has_own_networks(step.spec) and step.before):
+        if not (has_own_networks(step.spec) and step.before):
             return False
         if identity in aliases_of(step.spec):
             return True

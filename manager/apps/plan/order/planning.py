@@ -18,7 +18,6 @@ from manager.apps.plan.order.stop_first import gets_first_volume
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.state.capabilities import managers_have
 from manager.state.lifecycle.roles import is_reachable
 from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
@@ -28,7 +27,6 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import SHOAL
 from shoal.model.api.routes.shoal_routes import LISTENING_PORTS
-from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Update
 from shoal.model.defaults import has_health_check, update_rule
 from shoal.model.ids import IdSource
@@ -51,8 +49,6 @@ async def with_order(
         is_whole=target.is_whole,
         left_out=frozenset(s.name for s in (target.deploy.unchosen if target.deploy else ())),
         may_start_first=_may_start_first(target),
-        # COMPAT(peer 0.6): A leader before 0.7 would neither apply nor end a kept network.
-        has_new_managers=managers_have(view, Capability.KEPT_NETWORKS),
     )
     ordering = _Ordering(view, (*plan.placement_changes, *plan.all_changes), now, ids)
     steps, warnings = await ordering.of(plan.services, known, ask)
@@ -132,7 +128,7 @@ class _Ordering:
             for name, step in change.steps.items()
             if name in known.may_start_first and gets_first_volume(change, step)
         }
-        if not (names and known.has_new_managers and fits_dry_run(self._view, self._changes)):
+        if not (names and fits_dry_run(self._view, self._changes)):
             return change
         changes = [_as_start_first(planned, names) for planned in self._changes]
         later = after_changes(self._view, changes, self._now, self._ids)
@@ -242,8 +238,7 @@ async def _with_ports(
     for step, answer in zip(steps, answers, strict=True):
         if answer is not None:
             ports[step.spec.name] = answer
-        # COMPAT(peer 0.6): A node before 0.7 has no answer, like one that does not respond.
-        # Most services with a health check are servers.
+        # Without an answer, assume that a service with a health check is a server.
         if answer or (answer is None and has_health_check(step.spec)):
             listening.add(step.spec.name)
     return known._replace(listening=frozenset(listening), ports=ports)

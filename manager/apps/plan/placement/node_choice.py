@@ -1,8 +1,6 @@
 """Chooses a node for each group of co-located services.
 
 A cluster's member without data gets a node too, as a preference.
-
-COMPAT(peer 0.3): A leader of 0.3 also follows that preference.
 """
 
 from collections import Counter

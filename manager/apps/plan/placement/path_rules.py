@@ -109,17 +109,13 @@ class PathOutcome:
         if not need.required & allowed:
             return self._cannot_create(allowed)
         silent = need.unknown & self._possible
-        is_old = all(need.states[node].is_node_too_old for node in silent)
         is_disposable = not is_data_path(need.path) or not is_on(
             need.member.spec.labels, PIN_VOLUMES, default=True
         )
-        is_risk = not (need.may_create and is_disposable) and not (
-            is_old and silent == self._possible
-        )
-        if silent and is_risk and (need.may_create or not is_old):
+        if silent and not (need.may_create and is_disposable):
             return (
                 f"no reachable node has {self._subject}, and {self._silence(silent)}, so it"
-                " may be there. Bring that node back or upgrade it; or create the path on"
+                " may be there. Bring that node back; or create the path on"
                 " the target node, or name that node in deploy.placement.constraints"
             )
         return ""

@@ -208,7 +208,7 @@ class PortNeeds:
         else:
             text = (
                 f"{subject} has to be on its node, and {names} could not be checked"
-                " (down, silent, or a version before 0.4)"
+                " (down or silent)"
             )
         before = node_addresses(member.before.spec) if member.before is not None else []
         self._say(member, self._notices if addresses != before else self._details, text)

@@ -5,10 +5,8 @@ The leader's controller (`controller`) watches and judges them. Both only share 
 
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent
 from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import obstacle
-from manager.apps.plan.canary.planning import require_canary_nodes
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
 from manager.operations.credentials import seal_registry_auth
@@ -34,22 +32,15 @@ from shoal.model.rollouts import AppRollout
 class CanaryGate:
     """The canaries of the rollout `uid`."""
 
-    def __init__(
-        self, operations: Operations, clock: Clock, ask_agent: AskAgent, app: str, uid: str
-    ) -> None:
+    def __init__(self, operations: Operations, clock: Clock, app: str, uid: str) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
-        self._ask_agent = ask_agent
         self._app = app
         self._uid = uid
-        self._has_new_nodes = False
 
     async def begin(self, step: ServiceStep) -> None:
         """Start the canary, or raise why it cannot."""
-        if not self._has_new_nodes:
-            await require_canary_nodes(self._memory, self._ask_agent)
-            self._has_new_nodes = True
         await uninterrupted(self._begin(step))
 
     async def end(self, step: ServiceStep, failure: ServiceFailure | None) -> None:

@@ -207,14 +207,13 @@ class Plan(SwarmJSON, frozen=True, kw_only=True):
     """What a deploy would do.
 
     Attributes:
-        warnings: what the user should act on.
+        warnings: what the user should act on. They are also the last `notices`, with the
+            prefix `warning: `.
     """
 
     changes: tuple[PlannedChange, ...] = ()
     volumes: tuple[PlannedVolume, ...] = ()
     notices: tuple[str, ...] = ()
-    # COMPAT(peer 0.3): For clients before 0.4, they are also the last `notices`, with the
-    # prefix `warning: `.
     warnings: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
 
@@ -372,7 +371,7 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
         canaries: those of this deploy, with their results or preview URLs.
         is_held: the deploy has succeeded so far, and waits for a promotion or an abort.
         enabled_ingress: the rollout has turned the ingress on; Traefik may still be starting.
-        is_verified: it includes whether the app responds.
+        is_verified: it includes whether the app responds; if not, the client may check that.
     """
 
     succeeded: bool
@@ -384,7 +383,6 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
     canaries: tuple[CanaryStatus, ...] = ()
     is_held: bool = False
     enabled_ingress: bool = False
-    # COMPAT(peer 0.3): Managers before 0.4 leave that check to the client.
     is_verified: bool = False
 
 

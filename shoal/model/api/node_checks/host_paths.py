@@ -30,15 +30,12 @@ class PathState(SwarmJSON, frozen=True, kw_only=True):
         error: why a missing path cannot be created, or why its kind is unknown.
         missing_share: the mount point of a share that has the path, and is not mounted. The
             path then counts as a directory.
-        is_node_too_old: the kind is unknown because the node has no such query. Only the
-            manager that asks sets it.
     """
 
     kind: PathKind
     is_on_network: bool = False
     error: str = ""
     missing_share: str = ""
-    is_node_too_old: bool = False
 
     @property
     def exists(self) -> bool:

@@ -103,7 +103,6 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
         is_written: the app has written to the volume, so untracked files go only as edits.
         known: digests of contents that need no upload.
         sent: if `is_written`, what each copy of the volume has got from earlier deploys.
-        takes_edits: all managers know the image of `LocalBind.edits`.
         why_unlisted: why `sent` lacks a copy.
         has_pending_edits: the services have edits that the volume has not got yet, so `sent`
             does not show whether they are still wanted.
@@ -116,6 +115,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
     is_written: bool = False
     known: tuple[str, ...] = ()
     sent: tuple[SentFiles, ...] = ()
+    # COMPAT(peer 0.7): Always set, because a client of 0.7 otherwise leaves out edits.
     takes_edits: bool = False
     why_unlisted: str = ""
     has_pending_edits: bool = False

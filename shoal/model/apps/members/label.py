@@ -1,7 +1,4 @@
-"""The label behind `x-shoal-cluster`. Pure.
-
-COMPAT(peer 0.3): It is under `io.shoal.`, because managers before 0.4 refuse it under `shoal.`.
-"""
+"""The label behind `x-shoal-cluster`. Pure."""
 
 import re
 from collections.abc import Mapping

@@ -14,7 +14,7 @@ from shoal.model.api.replicated_volumes import ReplicateRequest
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import ClusterError
 from shoal.model.replication.records import Phase, ReplicatedVolume
-from shoal.model.replication.reports import CopyState, NodeReplication
+from shoal.model.replication.reports import CopyState
 from shoal.model.replication.requests import Action, VolumeRequest
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.locations import VolumeClaim
@@ -63,16 +63,13 @@ async def test_label_that_cannot_be_honoured_is_refused(cluster: ReplicatedClust
     assert await cluster.create(service(mount(labels={"shoal.volumes.copies": " 2\r\n"}))) == ""
 
 
-async def test_new_volume_needs_two_able_nodes_and_new_managers(
+async def test_new_volume_needs_two_able_nodes(
     cluster: ReplicatedCluster,
 ) -> None:
     await cluster.report(ME, obstacle="run `shoal install --replication`")
     await cluster.stop(WORKER)
     said = await cluster.refused(CREATE, service(mount()))
     assert "only m2 can (m1: run `shoal install --replication`; w1: " in said
-
-    await cluster.manager.write(Delete(cluster.view.keyed(NodeReplication, MANAGER2)))
-    assert "on all managers: upgrade m2" in await cluster.refused(CREATE, service(mount()))
 
 
 async def test_service_with_a_label_that_0_2_stored_can_be_updated(

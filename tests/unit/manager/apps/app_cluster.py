@@ -112,7 +112,6 @@ class AppCluster:
         self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
         self.pulled: list[str] = []  # the names by digest of each image on a manager
-        self.agent_version = __version__
         self.events: list[DeployEvent] = []
         self.databases = DatabaseNodes()
         self.node_files = NodeFiles(manager.memory)
@@ -231,7 +230,7 @@ class AppCluster:
                 self.listening.get(path.rpartition("/")[2].partition("?")[0], [])
             )
         if path == "/version":
-            return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
+            return 200, encode({"GitCommit": f"shoal-{__version__}"})
         if self.pulled and path.startswith("/images/"):
             return 200, encode({"RepoDigests": self.pulled})
         is_head = path.startswith(TAG_DIGEST.path())

@@ -5,12 +5,8 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
-from msgspec.structs import replace
-
 from manager.apps.commands.deployer import Deployer
-from manager.store import keys
 from manager.store.codec import encode
-from manager.store.kv import Put
 from shoal.model.api.apps.deploys import DeployRequest, Plan, Verdict
 from shoal.model.apps.files.project_binds import (
     BindRoot,
@@ -23,12 +19,10 @@ from shoal.model.apps.files.project_binds import (
     seed_images,
 )
 from shoal.model.apps.files.sent_files import EditReport
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.container import Mount
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.objects import NodeReport
 from tests.unit.manager.apps.app_cluster import APP, AppCluster
 
 
@@ -101,16 +95,6 @@ class BindProject:
                     self.states[mount.source] = SeedState(exists=True, applied=applied)
         return verdict
 
-    async def report_capabilities(self, without: str = "") -> None:
-        """Let the nodes report this version's capabilities, except the node `without`."""
-        for node in list(self.cluster.memory.nodes()):
-            if node.hostname != without:
-                engine = replace(node.description.engine, plugins=(OWN_CAPABILITIES,))
-                description = replace(node.description, engine=engine)
-                report = encode(NodeReport(description=description, addr=node.addr))
-                put = Put(keys.describe_key(node.id).encode(), report)
-                await self.cluster.manager.kv.txn((), (put,))
-
     def write_to(self, volume: str, **more: Any) -> None:
         self.states[volume] = SeedState(exists=True, is_written=True, **more)
 
@@ -139,13 +123,13 @@ class BindProject:
             self.images.add(image)
             return Content(digest=digest, files=2, size=local.size, image=image)
 
-        takes_edits = root.sent if root.is_written else root.takes_edits
+        sends_edits = root.sent or not root.is_written
         return LocalBind(
             kind=local.kind.value,
             tracked=content(local.tracked, untracked=False),
             untracked=None if root.is_written else content(local.untracked, untracked=True),
             is_written=root.is_written,
-            edits=content(local.edits, untracked=False) if takes_edits else None,
+            edits=content(local.edits, untracked=False) if sends_edits else None,
             report=local.report if root.sent else EditReport(),
         )
 

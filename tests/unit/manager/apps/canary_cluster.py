@@ -88,11 +88,6 @@ class CanaryCluster:
         """Return the services that exist, without the ingress."""
         return set(self.shop.images()) - {"shoal-ingress"}
 
-    async def downgrade_nodes(self) -> None:
-        """Let all nodes answer as 0.2 does, which reports no capabilities."""
-        self.shop.agent_version = "0.2.0"
-        await report_abilities(self.shop.manager)
-
     async def until(self, holds: Callable[[], object]) -> None:
         await until(holds, seconds=600, pause=0.25)
 

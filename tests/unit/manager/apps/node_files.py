@@ -25,7 +25,6 @@ class NodeFiles:
         self._view = view
         self.states = defaultdict[str, dict[str, PathState]](dict)
         self.silent: set[str] = set()
-        self.old: set[str] = set()
         self.requests = 0
         self.addresses = defaultdict[str, dict[str, AddressState]](dict)
 
@@ -47,8 +46,6 @@ class NodeFiles:
         host = self._hostname(node)
         if host in self.silent:
             raise Unavailable(f"node {node} does not answer")
-        if host in self.old:
-            return 404, encode({"message": "page not found"})
         names = parse_qs(urlsplit(target).query)[parameter]
         return 200, encode({name: states[host].get(name, missing) for name in names})
 

@@ -9,20 +9,17 @@ from manager.state.keyed_changes import insert
 from manager.volumes import moves as volume_moves
 from shoal.model.api.apps.lifecycle import CopyRequest
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import project, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_one_off_tasks import DATA, DB, followed, is_gone, runs, tasks
 from tests.unit.manager.apps.test_stop_and_start import start, stop
 
 
-async def create(cluster, slot=1, service="db", capabilities=OWN_CAPABILITIES):
-    await report_abilities(cluster.manager, capabilities)
+async def create(cluster, slot=1, service="db"):
     return await runs(cluster).create_for_copy(CopyRequest(service=service, slot=slot))
 
 
@@ -109,11 +106,8 @@ async def test_restore_or_move_stops_a_copy_and_keeps_out_the_next(cluster):
 
 
 @simulated
-async def test_copy_is_refused_for_a_node_that_is_older_drained_or_down(cluster):
+async def test_copy_is_refused_for_a_node_that_is_drained_or_down(cluster):
     node = await stopped_db(cluster)
-    with pytest.raises(FailedPrecondition, match=f"needs Shoal 0.6: upgrade {node.name}"):
-        await create(cluster, capabilities=(OWN_CAPABILITIES[0], "ONE_OFF_TASKS"))
-    node = cluster.memory.node(node.id)
     drained = replace(node, spec=replace(node.spec, availability="drain"))
     await cluster.manager.write(Update(drained))
     with pytest.raises(FailedPrecondition, match="whose availability is drain"):

@@ -20,9 +20,8 @@ ONE = FileNames(first=("app.conf",), count=1)
 EDITED = {"./config": Local(edits="2", report=EditReport(replaced=ONE))}
 
 
-async def written(shop: AppCluster, *, old_node: str = "") -> BindProject:
+async def written(shop: AppCluster) -> BindProject:
     app = BindProject(shop)
-    await app.report_capabilities(without=old_node)
     app.folder = {"./config": Local(untracked="1")}
     await app.deploy(CONFIG)
     app.write_to("shop_config", sent=SentFiles())
@@ -88,10 +87,10 @@ async def test_write_after_the_scan_is_a_warning(shop: AppCluster) -> None:
 @simulated
 async def test_copy_of_settings_changes_only_with_the_large_data(shop: AppCluster) -> None:
     app, size = BindProject(shop), MAX_KEPT_UNTRACKED_BYTES + 1
-    app.folder = {"./config": Local(untracked="1", edits="settings 1", size=size)}
+    app.folder = {"./config": Local(untracked="1", size=size)}  # as 0.3 has deployed it
     await app.deploy(CONFIG)
     assert not Images.of(app.mounts("web")["/etc/app"]).edits
-    await app.report_capabilities()
+    app.folder = {"./config": Local(untracked="1", edits="settings 1", size=size)}
     assert not (await app.deploy(CONFIG)).changed
     for text in "23":
         app.folder = {"./config": Local(text, f"data {text}", size=size, edits=f"small {text}")}
@@ -117,9 +116,7 @@ async def test_deployer_gets_no_digests_of_a_privileged_services_files(
 
 
 @simulated
-async def test_older_manager_is_named_as_the_reason(shop: AppCluster) -> None:
-    app = await written(shop, old_node="m1")
-    root = (await app.roots(CONFIG))["./config"]
-    assert (root.sent, root.why_unlisted) == ((), "that needs Shoal 0.4: upgrade m1")
+async def test_silent_node_is_named_as_the_reason(shop: AppCluster) -> None:
+    app = await written(shop)
     app.states["shop_config"] = None
     assert (await app.roots(CONFIG))["./config"].why_unlisted == "no response from w1"

@@ -4,7 +4,6 @@ import pytest
 
 from manager.operations.credentials import registry_auth_of
 from shoal.model.defaults import image_of
-from shoal.model.errors import InvalidArgument
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
@@ -49,18 +48,6 @@ async def test_service_can_use_image_built_by_another_service(shop: AppCluster) 
     shop.release = 1
     await shop.deploy(document, images={"web": "mine"})
     assert image_of(shop.service("worker").spec) == image_of(shop.service("web").spec)
-
-
-@simulated
-async def test_build_is_rejected_while_a_node_lacks_image_sharing(shop: AppCluster) -> None:
-    """The name would resolve to the registry's image instead of the built one."""
-    await shop.report_sharing(without="w1")
-    with pytest.raises(InvalidArgument, match="upgrade Shoal on w1"):
-        await shop.plan(project(web=BUILT), unbuilt=("web",))
-    with pytest.raises(InvalidArgument, match="upgrade Shoal on w1"):
-        await shop.deploy(project(web=BUILT), images={"web": "mine"})
-    assert not shop.registry_headers
-    assert (await shop.deploy(project(web="web"))).succeeded
 
 
 @simulated

@@ -5,7 +5,6 @@ from typing import Any
 import pytest
 
 from shoal.model.apps.network_demand import NetworkDemand
-from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
 
@@ -54,10 +53,6 @@ async def test_new_network_is_sized_for_the_app(shop: AppCluster) -> None:
 @simulated
 async def test_existing_network_gets_additional_subnet(shop: AppCluster) -> None:
     await shop.deploy(replicas(1))
-    shop.agent_version = "0.2.0"
-    with pytest.raises(InvalidArgument, match=r"too few addresses.*upgrade m1, m2, w1"):
-        await shop.deploy(replicas(260))
-    shop.agent_version = "0.3.0"
     assert not (await shop.plan(replicas(260)))["web"].unplaced
     assert (await shop.deploy(replicas(260))).succeeded
     assert subnets(shop) == ["10.0.1.0/24", "10.0.2.0/23"]

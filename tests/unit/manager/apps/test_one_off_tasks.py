@@ -23,7 +23,7 @@ DB = {"image": "db", "volumes": [{"type": "volume", "source": "data", "target": 
 
 
 def runs(cluster, app=APP):
-    return Runs(cluster.manager.operations, cluster.manager.clock, cluster.answer, app)
+    return Runs(cluster.manager.operations, cluster.manager.clock, app)
 
 
 async def create(cluster, service, *command, **options):

@@ -22,12 +22,12 @@ from shoal.model.backups.take_over import PendingTakeOver
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import image_of
-from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
+from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.states import Availability
-from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project, simulated
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project
 from tests.unit.manager.apps.canary_cluster import (
     CanaryCluster,
     report_abilities,
@@ -293,16 +293,6 @@ async def test_updates_do_not_replace_the_commit_of_a_git_source(shop: AppCluste
         assert successor(shop.memory, branch) is None
     await shop.rollback()
     assert successor(shop.memory, branch).restores
-
-
-@simulated
-async def test_update_and_label_are_refused_with_older_managers(shop: AppCluster) -> None:
-    shop.agent_version = "0.4.0"
-    await shop.deploy(project(web="web"))
-    with pytest.raises(FailedPrecondition, match="upgrade m1, m2"):
-        await update(shop)
-    with pytest.raises(InvalidArgument, match="upgrade m1, m2"):
-        await shop.deploy(project(web=WEB))
 
 
 @with_canaries

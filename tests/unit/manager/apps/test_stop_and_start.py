@@ -10,14 +10,12 @@ from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.history.versions import stored_versions
-from manager.apps.plan.node_versions import require_new_managers
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.capabilities import Capability
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import web, with_canaries
@@ -260,14 +258,6 @@ async def test_scale_refuses_other_modes_and_asks_before_sharing_a_volume(cluste
         await scale(cluster, web=-1)
     with pytest.raises(UnconfirmedRisks, match="2 replicas will write to volume shop_data"):
         await scale(cluster, confirmed=(), db=2)
-
-
-@simulated
-async def test_old_manager_is_named_because_it_would_ignore_a_stop(cluster):
-    await require_new_managers(cluster.memory, cluster.answer, Capability.APP_STOP)
-    cluster.agent_version = "0.2.0"
-    with pytest.raises(FailedPrecondition, match=r"stopping an app needs Shoal 0\.3: upgrade "):
-        await require_new_managers(cluster.memory, cluster.answer, Capability.APP_STOP)
 
 
 @pytest.mark.release

@@ -359,14 +359,6 @@ async def test_sidecar_of_a_migrating_task_is_not_rolled_back(shop):
     assert shop.images() == {"db": "migrating", "proxy": "proxy2"}
 
 
-@simulated
-async def test_cluster_with_an_older_manager_stores_no_first_starts(shop):
-    with_health_checks(shop)
-    verdict = await shop.deploy(with_data("migrating"))
-    shop.start_fault = lambda _: None
-    assert verdict.failures[0].message == "its health check fails (3 times)"
-
-
 @with_canaries
 async def test_migrating_canary_runs_on_and_its_output_is_shown_once(cluster):
     shop = cluster.shop

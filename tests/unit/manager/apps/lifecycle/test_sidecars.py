@@ -119,13 +119,6 @@ async def test_dry_run_reports_that_owner_has_no_task(cluster: AppCluster) -> No
 
 
 @simulated
-async def test_sidecar_deploy_is_rejected_with_old_node(cluster: AppCluster) -> None:
-    cluster.agent_version = "0.2.0"
-    with pytest.raises(InvalidArgument, match="client uses a namespace of another service"):
-        await cluster.deploy(pair())
-
-
-@simulated
 async def test_owner_gets_requests_when_the_sidecar_that_it_waited_for_is_removed(
     shop: AppCluster,
 ) -> None:

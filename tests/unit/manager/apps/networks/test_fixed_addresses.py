@@ -138,8 +138,6 @@ async def test_dry_run_refuses_impossible_addresses(cluster: AppCluster) -> None
         "a subnet under ipam.config": project(dns=on_lan(DNS)) | {"networks": {"lan": {}}},
     }.items():
         assert expected in await refusal(cluster, document)
-    cluster.agent_version = "0.2.0"
-    assert "needs Shoal 0.3 on all nodes" in await refusal(cluster, app(dns=on_lan(DNS)))
 
 
 @simulated

@@ -5,15 +5,15 @@ from typing import Any
 import pytest
 
 from manager.apps.compose.conversion import convert
+from manager.apps.networks import lan_routes
 from shoal.common.engine_http.callers import acting_as
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument, PermissionDenied
 from shoal.model.run_options import address_ports
-from shoal.model.services.endpoint_options import DEFAULT_ROUTE, has_lan_route
+from shoal.model.services.endpoint_options import DEFAULT_ROUTE
 from shoal.model.spec.network import IPAM, IPAMConfig, NetworkSpec
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities, turn_on_ingress
+from tests.unit.manager.apps.canary_cluster import turn_on_ingress
 from tests.unit.manager.apps.networks.test_network_advice import DEPLOYER
 from tests.unit.manager.apps.placed_apps import loopback
 
@@ -38,7 +38,10 @@ def on(*others: str, ports: Any = PORTS, image: str = "dns", **options: Any) -> 
 
 def route_and_ports(shop: AppCluster, name: str) -> tuple[bool, int]:
     spec = shop.service(name).spec
-    return has_lan_route(spec), len(endpoint_of(spec).ports) + len(address_ports(spec.labels))
+    has_route = any(
+        n.driver_opts.get(DEFAULT_ROUTE) == "true" for n in spec.task_template.networks
+    )
+    return has_route, len(endpoint_of(spec).ports) + len(address_ports(spec.labels))
 
 
 @simulated
@@ -52,7 +55,6 @@ async def test_new_service_gets_the_gateway_and_leaves_port_80_alone(shop: AppCl
 
 @simulated
 async def test_route_follows_priority_then_network_name(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     any_port = [{"target": 80}]
     services = {
         "earlier": on("default", ports=any_port),
@@ -71,7 +73,6 @@ async def test_route_follows_priority_then_network_name(shop: AppCluster) -> Non
 
 @simulated
 async def test_external_network_gives_its_gateway(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     ipam = IPAM(config=(IPAMConfig(subnet=SUBNET),))
     await shop.manager.operations.networks.create(
         NetworkSpec(name="lan", driver="macvlan", options={"parent": "eth0"}, ipam=ipam)
@@ -85,11 +86,11 @@ async def test_external_network_gives_its_gateway(shop: AppCluster) -> None:
 async def test_running_service_keeps_its_route_until_the_option_is_set(
     shop: AppCluster,
 ) -> None:
-    await shop.deploy(app(dns=on()))  # on older nodes, it gets the spec of 0.5
+    with pytest.MonkeyPatch.context() as patch:  # the spec that 0.5 has stored
+        patch.setattr(lan_routes, "_chosen_lan", lambda *_: None)
+        await shop.deploy(app(dns=on()))
     assert route_and_ports(shop, "dns") == (False, 2)
-    assert "upgrade m1, m2, w1 to Shoal 0.6" in shop.notices
 
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     assert not (await shop.deploy(app(dns=on()))).changed
     assert f'To change that, set {DEFAULT_ROUTE}: "true"' in shop.notices
     await shop.deploy(app(dns=on(image="v2")))
@@ -102,7 +103,6 @@ async def test_running_service_keeps_its_route_until_the_option_is_set(
 
 @simulated
 async def test_option_publishes_the_ports_again(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(app(dns=on()))
     assert f'set {DEFAULT_ROUTE}: "false"' in shop.notices
     await shop.deploy(app(dns=on(driver_opts={DEFAULT_ROUTE: "false"})))
@@ -110,14 +110,7 @@ async def test_option_publishes_the_ports_again(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_option_is_refused_on_older_nodes(shop: AppCluster) -> None:
-    with pytest.raises(InvalidArgument, match=r"needs Shoal 0\.6 on all nodes"):
-        await shop.deploy(app(dns=on(driver_opts={DEFAULT_ROUTE: "true"})))
-
-
-@simulated
 async def test_option_on_an_overlay_network_gets_a_notice(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     networks = {"web": {"driver_opts": {DEFAULT_ROUTE: "true"}}}
     await shop.deploy(app(dns={"image": "dns", "networks": networks}))
     assert f"{DEFAULT_ROUTE} has no effect on shop_web" in shop.notices
@@ -130,7 +123,6 @@ def test_invalid_option_is_refused() -> None:
 
 @simulated
 async def test_deployer_cannot_change_the_route(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(app(dns=on(driver_opts={DEFAULT_ROUTE: "false"})))
     for options in ({DEFAULT_ROUTE: "true"}, {}):
         with acting_as(DEPLOYER), pytest.raises(PermissionDenied, match="macvlan network"):

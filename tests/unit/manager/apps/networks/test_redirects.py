@@ -195,9 +195,3 @@ async def test_redirect_has_no_backend_to_wake(cluster: CanaryCluster) -> None:
     await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(project(web=site() | {"x-shoal-scale": {"min": 0}}))
     assert redirect_targets(shop) == [NO_SERVICE] * 2
-
-
-@simulated
-async def test_redirect_is_refused_while_a_node_is_older(cluster: AppCluster) -> None:
-    message = await deploy_refusal(cluster, web=site())
-    assert f"uses {REDIRECT_KEY}, which needs Shoal 0.5 on all nodes: upgrade" in message

@@ -122,16 +122,6 @@ async def test_path_is_not_created_while_unreachable_node_may_have_it(shop: AppC
 
 
 @simulated
-async def test_path_is_not_created_when_nodes_run_version_0_2(shop: AppCluster) -> None:
-    shop.node_files.old = {"m2", "w1"}
-    shop.node_files.put(DATA, "w1")
-    assert "it runs a version before 0.3" in await refusal(shop, DATABASE)
-    assert (await shop.deploy(app(db=service(bind(DATA), on="w1")))).succeeded
-    assert (await shop.deploy(DATABASE, force_recreate=True)).succeeded
-    assert hosts(shop, "db") == shop.node_files.hosts_with(DATA) == {"w1"}
-
-
-@simulated
 async def test_pin_persists_when_other_nodes_get_the_path(shop: AppCluster) -> None:
     await shop.deploy(DATABASE)
     shop.node_files.put(DATA, "m1", "m2")

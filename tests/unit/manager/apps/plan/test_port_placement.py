@@ -164,7 +164,7 @@ async def test_unchanged_or_idle_service_is_not_refused(shop: AppCluster) -> Non
 @simulated
 async def test_address_may_be_on_a_node_that_cannot_be_asked(shop: AppCluster) -> None:
     give(shop, LAN, "m2")
-    shop.node_files.old.add("m2")
+    shop.node_files.silent.add("m2")
     assert (await shop.deploy(app(log=service(volume("v"), ports=on(LAN))))).succeeded
     assert "m2 could not be checked" in shop.notices
     assert tried(shop, "log") == {"m2"}

@@ -190,13 +190,6 @@ async def test_obstacle_skips_an_automatic_canary_and_refuses_a_hold(cluster: Ca
     with pytest.raises(FailedPrecondition, match="nothing to hold"):
         await shop.deploy(project(web=web("old")), canary=PREVIEW)
     assert shop.memory.revision == revision
-    await cluster.downgrade_nodes()
-    revision = shop.memory.revision
-    with pytest.raises(FailedPrecondition, match=r"a canary needs Shoal 0\.3: upgrade m1"):
-        await shop.deploy(project(web=web("new")), canary=HOLD)
-    assert shop.memory.revision == revision
-    assert (await shop.deploy(project(web=web("new")))).succeeded
-    assert "web is updated without a canary: a canary needs Shoal 0.3" in shop.notices
 
 
 _LOGIN = {"traefik.http.middlewares.auth.basicauth.users": "ann:x"}

@@ -15,7 +15,7 @@ from shoal.model.defaults import Mode, mode_of
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities, with_canaries
+from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders, leave
 from tests.unit.manager.apps.rollout.visited_app import (
     Visitors,
@@ -322,16 +322,6 @@ async def test_network_that_no_old_task_loses_costs_no_second_update(cluster):
     visitors = await visited(shop, app(web=frontend(networks=BOTH), api=api))
     assert (await shop.deploy(app(web=frontend(image="web:2"), api="api"))).succeeded
     assert visitors.started.count("api") == visitors.started.count("web") == 1
-
-
-@with_canaries
-async def test_network_is_not_kept_while_a_manager_is_older(cluster):
-    shop = cluster.shop
-    await shop.deploy(PLAIN)
-    await report_abilities(shop.manager)
-    assert (await shop.deploy(MOVED, canary=CanaryOptions(skip=True))).succeeded
-    (gap,) = announced(shop)
-    assert gap.startswith("api: the old tasks of web cannot reach it")
 
 
 @with_canaries

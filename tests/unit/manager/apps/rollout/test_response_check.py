@@ -5,9 +5,6 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.commands.deployer import Deployer
-from manager.apps.commands.request_check import RequestCheck
-from manager.apps.rollout.driver import Driver
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.changes import Update
 from shoal.model.rollouts import Phase, RolloutCheck
@@ -135,21 +132,6 @@ def test_version_superseded_during_its_check_counts_if_it_responded(outcome, res
 
 
 @simulated
-async def test_request_checks_only_if_the_leader_has_not(shop: AppCluster) -> None:
-    operations, events = shop.manager.operations, asyncio.Queue()
-    check = RequestCheck(operations, Deployer(operations, shop.manager.clock, shop.answer))
-    verdict = await shop.deploy(project(web={"image": "web", "ports": [{"target": 80}]}))
-    await check.send_verified(events.put, verdict)
-    assert events.get_nowait().verdict == verdict
-    with pytest.MonkeyPatch.context() as patch:  # as a leader of 0.3
-        patch.setattr(Driver, "_checked", lambda *_: asyncio.sleep(0))
-        verdict = await shop.deploy(project(web="silent"))
-    assert (verdict.succeeded, verdict.is_verified) == (True, False)
-    await check.send_verified(events.put, verdict)
-    assert shop.versions() == {1: "deployed", 2: "failed"}
-
-
-@simulated
 async def test_failed_fix_is_not_rolled_back_to_a_silent_version(shop: AppCluster) -> None:
     await shop.deploy(project(web="web:1"))
     await leave_at_check(shop, project(web="silent"))
@@ -175,7 +157,7 @@ async def test_rollback_keeps_the_release_if_only_the_ingress_failed(shop: AppCl
     for _ in "new version", "no changes":
         assert not (await shop.deploy(SITE, email="")).succeeded  # no node can run the ingress
         await shop.rollback()
-        assert shop.images() == {"web": "web"}
+        assert shop.images()["web"] == "web"
 
 
 @simulated

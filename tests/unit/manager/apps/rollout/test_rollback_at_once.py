@@ -276,14 +276,6 @@ def test_service_with_an_order_keeps_it(settings, release: str):
     simulated(test)()
 
 
-@simulated
-async def test_rollback_rolls_while_a_manager_is_older(shop: AppCluster):
-    seen = await released(shop, site("good"), site("bad"))
-    await report_abilities(shop.manager)
-    assert (await shop.rollback()).succeeded
-    assert seen.most_starting == 1
-
-
 @pytest.mark.parametrize(("fitting", "most_starting"), [(6, 3), (5, 1)])
 def test_rollback_without_room_for_all_replicas_rolls(fitting: int, most_starting: int):
     async def test(shop: AppCluster):

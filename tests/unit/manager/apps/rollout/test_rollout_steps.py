@@ -222,9 +222,7 @@ def test_driver_that_is_rebuilt_after_every_step_gives_the_same_transcript(
 
     async def rebuilt(driver):
         rollout = driver._writer.stored()
-        driver.__init__(
-            driver._operations, driver._clock, rollout, driver._is_in_charge, driver._ask_agent
-        )
+        driver.__init__(driver._operations, driver._clock, rollout, driver._is_in_charge)
         return await advance(driver)
 
     monkeypatch.setattr(Driver, "advance", rebuilt)

@@ -6,7 +6,6 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 import pytest
-from msgspec import json
 from msgspec.structs import replace
 
 from manager.apps.rollout.shell import Shell
@@ -14,8 +13,7 @@ from manager.ingress.traefik_service import CAPABLE_LABEL, proxy_service
 from manager.operations.credentials import registry_auth_of
 from manager.store import keys
 from manager.store.codec import encode, encode_object
-from manager.store.election import Candidate
-from manager.store.kv import DeleteRange, Put
+from manager.store.kv import Put
 from shoal.common.engine_http.callers import acting_as, current_caller
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.errors import InvalidArgument
@@ -216,29 +214,6 @@ async def test_first_domain_turns_the_ingress_on_only_for_an_admin(shop: AppClus
     await shop.manager.operations.ingress.turn_off()
     await shop.deploy(document, email="")
     assert proxy_service(shop.memory) is None
-
-
-@simulated
-async def test_receiving_manager_stands_in_only_for_an_old_leader(shop: AppCluster) -> None:
-    manager = shop.manager
-
-    async def elect(leader: bytes) -> None:
-        await manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
-        await manager.kv.txn((), (Put(keys.LEADER_KEY, leader),))
-
-    old, new = b'{"id":"m2","address":""}', json.encode(Candidate("m2", "", runs_rollouts=True))
-    manager.leading.cancel()
-    async with asyncio.TaskGroup() as group:
-        running = group.create_task(manager.run_row("rollouts for an old leader"))
-        await elect(old)
-        await leave(shop, CHAIN)
-        await elect(new)
-        await asyncio.sleep(60)
-        assert shop.images() == {"db": "slow"}
-        await elect(old)
-        await asyncio.sleep(60)
-        running.cancel()
-    assert stored(shop).result.succeeded
 
 
 @simulated

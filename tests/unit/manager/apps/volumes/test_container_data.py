@@ -10,11 +10,9 @@ from manager.apps.plan.container_data import restart_risks
 from manager.store.codec import encode
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.volumes.container_data import ContainerData, FoundData
 from tests.builders import at
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities
 
 DB = FoundData(kind="SQLite", path="/app/db.sqlite", directory="/app")
 NAMED = "service web: its container has the SQLite database /app/db.sqlite outside"
@@ -43,7 +41,6 @@ class Nodes:
 
 @simulated
 async def test_deploy_warns_only_of_containers_that_it_replaces(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     nodes = Nodes(shop)
     await shop.deploy(project(web="old", other="old"))
     unchanged = await nodes.plan(project(web="old", other="old"))
@@ -57,7 +54,6 @@ async def test_deploy_warns_only_of_containers_that_it_replaces(shop: AppCluster
 
 @simulated
 async def test_deleting_a_container_with_data_is_a_risky_change(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(project(web={"image": "old", "deploy": {"replicas": 2}}))
     (risk,) = (
         await Nodes(shop).plan(project(web={"image": "old", "deploy": {"replicas": 1}}))
@@ -66,13 +62,11 @@ async def test_deleting_a_container_with_data_is_a_risky_change(shop: AppCluster
 
 
 @simulated
-async def test_restart_goes_on_without_a_node_that_is_old_hangs_or_fails(
+async def test_restart_goes_on_without_a_node_that_hangs_or_fails(
     shop: AppCluster,
 ) -> None:
     await shop.deploy(project(web="old"))
     services = [shop.service("web")]
-    assert await restart_risks(shop.memory, services, Nodes(shop).answer) == ()
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     (risk,) = await restart_risks(shop.memory, services, Nodes(shop).answer)
     assert risk.message.startswith(NAMED)
 
@@ -85,7 +79,6 @@ async def test_restart_goes_on_without_a_node_that_is_old_hangs_or_fails(
 
 @simulated
 async def test_plan_of_an_apps_removal_warns_of_data_outside_volumes(shop: AppCluster) -> None:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(project(web="old"))
     shop.manager.outside.ask_agent = Nodes(shop).answer
     call = SimpleNamespace(

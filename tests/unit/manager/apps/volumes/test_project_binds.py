@@ -367,27 +367,10 @@ async def test_invalid_bind_requests_are_rejected(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_nodes_before_0_3_block_only_new_writable_binds(shop: AppCluster) -> None:
-    app = BindProject(shop)
-    shop.agent_version = "0.2.0"
-    with pytest.raises(
-        InvalidArgument, match=r"db uses a writable bind .* on all nodes: upgrade"
-    ):
-        await app.plan(DATA)
-    shop.agent_version = "0.3.0"
-    await app.deploy(DATA)
-    shop.agent_version = "0.2.0"
-    assert (await app.deploy(DATA, force_recreate=True)).succeeded
-
-
-@simulated
-async def test_unreachable_node_blocks_only_a_new_volume(shop: AppCluster) -> None:
+async def test_unreachable_node_does_not_block_a_read_only_bind(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.silent = {WORKER}
     assert (await app.deploy(project(web=binding("./site:/site:ro")))).succeeded
-    with pytest.raises(InvalidArgument, match="w1 did not report a version") as refusal:
-        await app.plan(DATA)
-    assert refusal.value.code == "NodeSilent"
 
 
 @simulated

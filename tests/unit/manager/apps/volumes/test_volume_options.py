@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.compose.conversion import convert
@@ -12,7 +11,6 @@ from manager.apps.volumes.changed_options import device_risks, with_changed_opti
 from manager.apps.volumes.volume_options import Mismatch, changed_volumes
 from manager.state.view import View
 from manager.store.codec import encode
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -86,13 +84,9 @@ BIND = {"type": "none", "o": "bind", "device": "/srv/a"}
 TMPFS = {"type": "tmpfs", "device": "tmpfs", "o": "size=1m,uid=1"}
 
 
-def planned(wanted: dict[str, str], stored: ServiceSpec | None, *, is_old_node: bool = False):
+def planned(wanted: dict[str, str], stored: ServiceSpec | None):
     """Return the cluster and the deployed app. The node with the volume is down."""
     node = make_node("n2", state=NodeState.DOWN)
-    engine = replace(
-        node.description.engine, plugins=() if is_old_node else (OWN_CAPABILITIES,)
-    )
-    node = replace(node, description=replace(node.description, engine=engine))
     report = NodeVolumes(id=NodeVolumes.id_for("n2"), report=VolumeReport(other=("data",)))
     view = tables(node, report, *([make_service("db", stored)] if stored else []))
     service = AppService(spec=spec_of({"driver_opts": wanted}))
@@ -140,12 +134,6 @@ async def test_later_deploy_keeps_the_spec_and_rollback_has_no_mismatch() -> Non
 def test_volume_of_a_removed_app_gets_the_options_of_the_next_deploy() -> None:
     (mount,) = mounts_in(planned(NEW, None)[1].services["db"].spec)
     assert OPTIONS_CHANGED in mount.volume_options.labels
-
-
-async def test_older_node_with_the_volume_must_be_upgraded_first() -> None:
-    view, app = planned(NEW, spec_of({"driver_opts": OLD}), is_old_node=True)
-    (sentence,) = await mismatches(view, app.services["db"].spec)
-    assert "upgrade host-n2" in sentence
 
 
 def test_only_another_device_is_a_risk() -> None:

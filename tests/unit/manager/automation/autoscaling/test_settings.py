@@ -65,7 +65,4 @@ async def test_settings_that_cannot_work_are_refused_by_their_compose_key(cluste
     web = {"image": "web", "x-shoal-scale": fine}
     with pytest.raises(InvalidArgument, match="vpn joins the namespaces of web"):
         await cluster.deploy(project(web=web, vpn={"image": "vpn", "pid": "service:web"}))
-    cluster.agent_version = "0.2.0"
-    with pytest.raises(InvalidArgument, match=r"x-shoal-scale, which needs Shoal 0\.3"):
-        await cluster.deploy(project(web=web))
     assert not list(cluster.memory.services())
