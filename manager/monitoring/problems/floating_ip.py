@@ -80,8 +80,8 @@ def _of_holders(view: View, status: FloatingIPStatus, now: datetime) -> Iterator
             f"The floating IP {status.address} is held by {_names(stale)}, which is down",
             stale,
             "Its keepalived still runs, but its routes no longer follow deploys and failures",
-            "Another node takes the address once it has Shoal 0.5, a connection to a manager"
-            " of that version, and a working Traefik",
+            "Another node takes the address once it has a connection to a manager and a"
+            " working Traefik",
             *_notes([node for node in status.nodes if node not in stale]),
         )
     if _has_no_holder(view, status, now):

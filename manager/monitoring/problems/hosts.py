@@ -211,7 +211,6 @@ def filling_disk(
     left = f"{size(usage.free_disk_bytes)} of {size(usage.disk_bytes)}"
     if fullness > _used(usage.free_disk_bytes, usage.disk_bytes):
         left = f"{usage.free_inodes} of {usage.inodes} inodes"
-    mounted = f", on the file system {usage.file_system}" if usage.file_system else ""
     own = Severity.ERROR if usage.is_disk_full else Severity.WARNING
     disk = f'"$(stat -c %m {quote(usage.directory)})"'
     look = on_host(view, node, quote(f"du -xah {disk} | sort -h | tail -30"))
@@ -221,7 +220,7 @@ def filling_disk(
         severity=worst(own, *(trouble.severity for trouble in troubles)),
         title=f"The disk of {name} is {'' if usage.is_disk_full else f'{fullness:.0%} '}full",
         reason=sentences(
-            f"{left} are free for {usage.directory}{mounted}",
+            f"{left} are free for {usage.directory}, on the file system {usage.file_system}",
             "On a full disk, tasks cannot start, images cannot be pulled and volumes cannot"
             " grow",
             effects(troubles),

@@ -1,4 +1,4 @@
-"""The way back reaches each reader with its warning: the CLI, older clients and alerts."""
+"""The way back reaches each reader with its warning: the CLI, scripts and alerts."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ async def as_released_clients_print(user: User) -> list[str]:
     return [f"{one['Label']}: {one['Command']}" for one in problem["Actions"] if one["Command"]]
 
 
-def test_older_client_gets_the_warning_of_a_rollback_and_the_compose_fix(
+def test_client_without_notes_gets_the_warning_of_a_rollback_and_the_compose_fix(
     tmp_path: Path,
 ) -> None:
     async def script(user: User) -> None:
