@@ -27,12 +27,3 @@ if not (sys.flags.isolated and sys.flags.no_site):  # `isolated_python` scripts 
     from shoal import asyncio_timeout_fix
 
     asyncio_timeout_fix.patch_asyncio_timeout()  # before any Shoal code awaits
-
-if sys.argv[:1] == ["-c"] and sys.argv[-2:] == ["agent.__main__", "manager.__main__"]:
-    from shoal import upgrade_check
-
-    # COMPAT(peer 0.5): Only Shoal's own modules can have moved. A supervisor of 0.5.0 also
-    # lists `queue`.
-    _PACKAGES = ("shoal.", "manager.", "agent.", "proto.")
-    _own_modules = [name for name in sys.argv[1:-2] if name.startswith(_PACKAGES)]
-    upgrade_check.accept_moved_modules(_own_modules)

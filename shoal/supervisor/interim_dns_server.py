@@ -1,16 +1,11 @@
 """The process that answers containers' DNS queries from the zone file while the agent is away.
 
 It is a fork of the supervisor and imports nothing more, so it answers at once on a starved
-host, and an upgrade may replace the program's files. It ends
-
-- when its socket file is removed or replaced,
-- `ALONE_SECONDS` after the last supervisor has gone, or
-- when a supervisor runs that has not connected.
+host, and an upgrade may replace the program's files. It ends when its socket file is removed
+or replaced, or `ALONE_SECONDS` after the last supervisor has gone.
 
 A supervisor that connects gets the sockets. It may be of another release, so the messages never
 change: each has names, separated by spaces, with their descriptors, and the last has none.
-
-COMPAT(peer 0.5): A supervisor before 0.6 does not connect, and its agent needs the ports.
 """
 
 import asyncio
@@ -107,14 +102,12 @@ class _Supervisors:
         self, run: Path, descriptors: Mapping[str, int], listener: socket.socket, inode: int
     ) -> None:
         self._path = run / INTERIM_DNS_SOCKET
-        self._pids_file = run / "pids.json"
         self._descriptors = descriptors
         self._listener = listener
         self._inode = inode
         self._connections: set[socket.socket] = set()
         self._has_left = asyncio.Event()
         self._left_at = 0.0
-        self._pids_left: tuple[int, int] | None = None
         self._loop = asyncio.get_running_loop()
         listener.setblocking(False)
         self._loop.add_reader(listener, self._accept)
@@ -134,8 +127,6 @@ class _Supervisors:
             return "it is no longer needed"
         if self._connections:
             return ""
-        if _stamp(self._pids_file) not in (None, self._pids_left):
-            return "an earlier version of Shoal has started"
         if monotonic() - self._left_at >= ALONE_SECONDS:
             return f"Shoal has been stopped for {ALONE_SECONDS:.0f} s"
         return ""
@@ -161,7 +152,6 @@ class _Supervisors:
         self._connections.remove(connection)
         connection.close()
         self._left_at = monotonic()
-        self._pids_left = _stamp(self._pids_file)  # a killed supervisor leaves its file
         self._has_left.set()
 
 

@@ -71,10 +71,8 @@ class Processes:
         self.etcd_extra_flags: tuple[str, ...] = ()
         self._config = config
         self._loaded_modules = LoadedModules()
-        self._modules = (
-            programs.agent,
-            programs.manager,
-        )  # a later version may move the others
+        # Not the shared modules: another version may have moved them.
+        self._modules = (programs.agent, programs.manager)
         self._locks = locks
         self._private_descriptors = private_descriptors
         self.agent: Child = self._child("agent", lambda: self._fork(self.agent, programs.agent))

@@ -9,7 +9,6 @@ import contextlib
 import fcntl
 import os
 import socket
-import stat
 import subprocess
 from collections.abc import Mapping
 
@@ -31,18 +30,7 @@ def _passed_descriptors() -> dict[str, int]:
     if owner != str(os.getpid()):
         return {}
     descriptors = range(_FIRST_DESCRIPTOR, _FIRST_DESCRIPTOR + int(count))
-    _close_leaked_sockets(descriptors.stop)
     return dict(zip(names.split(":"), descriptors, strict=True)) if names else {}
-
-
-def _close_leaked_sockets(first: int) -> None:
-    # COMPAT(peer 0.5): Before 0.6, a re-exec left containers' DNS sockets open, and so their
-    # ports taken.
-    for descriptor in map(int, os.listdir("/proc/self/fd")):
-        with contextlib.suppress(OSError):  # the listing's own descriptor is closed
-            is_socket = stat.S_ISSOCK(os.fstat(descriptor).st_mode)
-            if descriptor >= first and is_socket and os.get_inheritable(descriptor):
-                os.close(descriptor)
 
 
 class Systemd:

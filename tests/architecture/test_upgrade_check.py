@@ -6,13 +6,27 @@ from tests.upgrade.versions import TODAY
 
 _CHECK_WITH_OTHER_PYTHON = """
 import sys
-from shoal.supervisor.processes import Programs
-from shoal.supervisor.upgrade_detection import import_error
-sys.executable, programs = sys.argv[1], Programs()
-print(import_error((*programs.shared, programs.agent, programs.manager)))
+from shoal.common.host.config import HostConfig
+from shoal.supervisor.processes import Processes, Programs
+from shoal.supervisor.upgrade_detection import LoadedModules
+config = HostConfig(run=".", state=".")
+processes = Processes(config, Programs(), locks=(), private_descriptors=())
+sys.executable, LoadedModules.is_replaced = sys.argv[1], lambda _: True
+try:
+    processes._check_not_upgraded()
+except OSError as error:
+    print("restarts" if processes.outdated else error)
 """
 
 
+def outcome(running, installed, directory) -> str:
+    command = [running.python, "-c", _CHECK_WITH_OTHER_PYTHON, installed.python]
+    return subprocess.check_output(command, cwd=directory, text=True).strip()
+
+
 def test_supervisor_of_the_last_release_accepts_this_version(seventh, tmp_path):
-    command = [seventh.python, "-c", _CHECK_WITH_OTHER_PYTHON, TODAY.python]
-    assert subprocess.check_output(command, cwd=tmp_path, text=True).strip() == ""
+    assert outcome(seventh, TODAY, tmp_path) == "restarts"
+
+
+def test_supervisor_of_this_version_accepts_the_last_release(seventh, tmp_path):
+    assert outcome(TODAY, seventh, tmp_path) == "restarts"

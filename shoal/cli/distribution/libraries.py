@@ -23,7 +23,6 @@ from shoal.cli.distribution.lock import (
     requirements_text,
     select_pins,
 )
-from shoal.common.host.own_files import ROOT
 from shoal.model.api.packages import ARCHITECTURES
 
 PYTHON_MINORS = (11, 12, 13, 14)
@@ -78,10 +77,9 @@ def target_flags(architecture: str, minor: int) -> list[str]:
 
 def _locked_requirements(wheel: Path) -> str:
     with ZipFile(wheel) as archive:
-        # COMPAT(input 0.3): Wheels of 0.3.0 and earlier have no lock, and run with this
-        # version's libraries.
-        has_lock = LOCK in archive.namelist()
-        lock = archive.read(LOCK).decode() if has_lock else (ROOT / LOCK).read_text()
+        if LOCK not in archive.namelist():
+            raise LockError(f"{wheel} has no {LOCK}: build a new one with `make wheel`")
+        lock = archive.read(LOCK).decode()
     return requirements_text(
         select_pins(parse_lock(lock), required_names(wheel_metadata(wheel)))
     )

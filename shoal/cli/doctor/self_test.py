@@ -17,20 +17,9 @@ from shoal.common.error_text import printable
 from shoal.model.api.routes import docker_routes, shoal_routes
 from shoal.model.api.self_test import SelfTestStep
 from shoal.model.errors import ClusterError
-from shoal.model.formats.json_names import SwarmJSON
-from shoal.model.releases import series
 
-_FIRST_SERIES = (0, 4)
 _ANSWER_SECONDS = 5.0
 _SECONDS = 600  # the agent limits each step
-
-
-class _Platform(SwarmJSON, frozen=True):
-    name: str
-
-
-class _Version(SwarmJSON, frozen=True):
-    platform: _Platform
 
 
 def self_test(host: CheckedHost) -> Iterable[Finding]:
@@ -65,12 +54,6 @@ async def run_self_test(client: Client) -> list[Finding]:
     """Return a finding for each step. A problem means that no container has run."""
     try:
         async with asyncio.timeout(_SECONDS):
-            # COMPAT(peer 0.3): An agent before 0.4 would pass the unknown route to a manager,
-            # and test that host.
-            name = (await client.get(docker_routes.VERSION.path(), _Version)).platform.name
-            if series(name.rpartition(" ")[2]) < _FIRST_SERIES:
-                says = f"no container was tried: {printable(name)} has no self-test"
-                return [warning(says, "run `shoal cluster upgrade`, then `shoal doctor`")]
             path = shoal_routes.HOST_SELF_TEST.path()
             steps = await client.call("POST", path, list[SelfTestStep])
     except (ClusterError, TimeoutError) as error:

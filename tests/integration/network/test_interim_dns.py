@@ -227,33 +227,3 @@ async def test_server_ends_when_shoal_stays_stopped(machine: Machine) -> None:
     await until(lambda: len(machine.supervisor.events("interim DNS server ended")) == 2)
     await machine.server_ends()
     assert not has_server(str(path("client")))
-
-
-async def test_server_frees_the_ports_for_an_earlier_release(machine: Machine) -> None:
-    machine.hold_next_agent()
-    machine.supervisor.end()
-    await until(machine.servers)
-    machine.start(
-        "ignored = lambda *_, **__: None\n"
-        "interim_dns.InterimDns.take_over = interim_dns.InterimDns.follow = ignored\n"
-    )
-    await machine.server_ends()
-    assert await machine.inherited_sockets() == 0
-    assert found(await resolve("web")) == ["10.97.0.2"]
-
-
-async def test_ports_are_freed_that_an_earlier_release_leaks_through_its_exec(
-    machine: Machine,
-) -> None:
-    (machine.run / STOP_CONTAINERS_FILE).touch()
-    machine.supervisor.end()
-    await until(lambda: not has_server(str(path("client"))))
-    machine.start(
-        "from agent.network.dns.namespace_sockets import _listen\n"
-        "from shoal.common.linux.netns import in_namespace\n"
-        f"with in_namespace(os.open({str(path('client'))!r}, os.O_RDONLY)):\n"
-        "    os.set_inheritable(_listen().datagrams.detach(), True)\n"
-        "os.environ.update(LISTEN_PID=str(os.getpid()), LISTEN_FDS='0', LISTEN_FDNAMES='')\n"
-    )
-    assert await machine.inherited_sockets() == 0
-    assert found(await resolve("web")) == ["10.97.0.2"]

@@ -31,7 +31,6 @@ ls "$1" 2>/dev/null; exit 0
 _BUILD_TOOLS = ("python3-venv", "debian-archive-keyring", "ca-certificates")
 # $1: the cache's directory, $2: the wheel's name, then the flags. The wheel is standard input.
 # The work is done there because /tmp may be small, or mounted with noexec.
-# COMPAT(peer 0.3): The wheel of a cluster that runs 0.3.0 has no lock.
 _BUILD = """
 set -e; umask 022; target=$1; work=$1/build; wheel=$work/$2; shift 2
 rm -rf "$work"; mkdir -p "$work/tmp"; trap 'rm -rf "$work"' EXIT; trap 'exit 1' HUP PIPE TERM
@@ -42,13 +41,8 @@ export PIP_NO_INPUT=1 PIP_NO_CACHE_DIR=1 PIP_COMPILE=no PIP_DISABLE_PIP_VERSION_
 if index=$("$python" -m pip config get global.index-url 2>/dev/null); then
     export UV_DEFAULT_INDEX="${UV_DEFAULT_INDEX:-$index}"
 fi
-if "$python" -I -m zipfile -l "$wheel" | grep /requirements.lock >/dev/null; then
-    "$python" -m pip install -q --no-deps "$wheel"
-    "$python" -I -m shoal.cli.distribution.install_locked package
-else
-    "$python" -m pip install -q --only-binary=:all: --no-binary=argparse-manpage \
-        "$wheel[package]"
-fi
+"$python" -m pip install -q --no-deps "$wheel"
+"$python" -I -m shoal.cli.distribution.install_locked package
 "$python" -I -m shoal.cli.distribution --wheel "$wheel" "$@"
 sync "$work"/*.deb; mv "$work"/*.deb "$target"
 """

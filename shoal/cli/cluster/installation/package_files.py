@@ -42,7 +42,7 @@ def read_package(path: Path) -> PackageFile:
     is_valid = HostPackages(version=version, source=source).is_valid
     if control["Package"] != "shoal" or not is_valid:
         raise InvalidArgument(
-            f"{path} is not a package of Shoal 0.3 or later: build one with `make dist`"
+            f"{path} is not a package of Shoal, or is too old: build one with `make dist`"
         )
     architecture = control.get("Architecture", "")
     return PackageFile(
@@ -69,8 +69,7 @@ def _installed_from() -> Path | None:
 
 
 def _control_file(path: Path) -> bytes:
-    """Return the control file, or nothing if it is compressed with zstd."""
-    # COMPAT(input 0.2): The packages of 0.2 have such a file.
+    """Return the control file; nothing if it is compressed with zstd, unlike Shoal's."""
     members: dict[str, tuple[int, int]] = {}
     total = path.stat().st_size
     with path.open("rb") as file:

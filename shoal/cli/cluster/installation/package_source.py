@@ -18,7 +18,7 @@ from shoal.common.host.own_files import ROOT, is_checkout, pack_wheel, source_di
 from shoal.common.linux.programs import run_program
 from shoal.model.api.packages import WHEEL, HostPackages
 from shoal.model.api.routes.shoal_routes import HOST_PACKAGE_DOWNLOAD, HOST_PACKAGE_LIST
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.releases import OLDEST_VERSION
 
 _BUNDLE_SECONDS = 900
@@ -81,7 +81,7 @@ async def choose_source(paths: Sequence[Path], cluster: Client | None) -> Packag
     """Choose the build in the files of `--package`, else the cluster's, else this command's."""
     given = [read_package(path.expanduser()) for path in paths]
     _check_one_build(given)
-    offered = await _offered_by(cluster, is_required=not given) if cluster else None
+    offered = await _offered_by(cluster) if cluster else None
     if not given and not offered and is_checkout():
         await asyncio.to_thread(_update_dashboard)
     own = await asyncio.to_thread(source_digest)
@@ -113,16 +113,8 @@ def _check_one_build(packages: Sequence[PackageFile]) -> None:
             )
 
 
-async def _offered_by(cluster: Client, *, is_required: bool) -> HostPackages | None:
-    try:
-        offered = await cluster.get(HOST_PACKAGE_LIST.path(), HostPackages)
-    except NotFound as error:
-        if not is_required:
-            return None
-        raise FailedPrecondition(
-            f"{cluster.url} runs a Shoal that keeps no packages: run `shoal cluster upgrade`"
-            " first, or give the cluster's version with --package"
-        ) from error
+async def _offered_by(cluster: Client) -> HostPackages:
+    offered = await cluster.get(HOST_PACKAGE_LIST.path(), HostPackages)
     if not offered.is_valid:
         raise FailedPrecondition(f"{cluster.url} reports an invalid version of Shoal")
     return offered
