@@ -1,7 +1,6 @@
 """The text of a mark: random, after its `Generation` if it has one. Pure.
 
-COMPAT(peer 0.5): Agents before 0.6 only store and compare marks, so they keep a generation
-without knowing it.
+COMPAT(stored 0.5): Marks from before 0.6 have no generation.
 """
 
 import re

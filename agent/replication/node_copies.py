@@ -160,7 +160,7 @@ class NodeCopies:
             if is_wanted and record.uid not in self._replicators:
                 self._add(SavedState(record=record, secondary_address=address), is_saved=False)
             if record.uid in self._replicators:
-                self._replicators[record.uid].assign(record, address, histories.get(record.uid))
+                self._replicators[record.uid].assign(record, address, histories[record.uid])
         self._discarded = tuple(
             order
             for order in assigned.discards

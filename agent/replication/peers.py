@@ -34,10 +34,7 @@ class PeerRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Inspect(PeerRequest, frozen=True, kw_only=True):
-    """Ask how far the other copy has come, at any epoch.
-
-    COMPAT(peer 0.5): Agents before 0.6 lack this call.
-    """
+    """Ask how far the other copy has come, at any epoch."""
 
 
 class Inspection(msgspec.Struct, frozen=True, kw_only=True):

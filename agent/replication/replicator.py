@@ -83,15 +83,10 @@ class Replicator:
         is_complete = self.copy.saved.is_complete and self.copy.observed.reserved > 0
         self.report = replace(self.report, is_complete=is_complete)
 
-    def assign(
-        self, record: VolumeRecord, address: str, history: AssignedHistory | None
-    ) -> None:
+    def assign(self, record: VolumeRecord, address: str, history: AssignedHistory) -> None:
         """Take a record from the managers, and the IP address of its secondary."""
-        # COMPAT(peer 0.5): A manager before 0.6 does not say whether a person has chosen the
-        # primary, so any may have been.
         if record.epoch >= self._record.epoch and self._discard is None:
             self._record, self._address = record, address
-            history = history or AssignedHistory(uid=record.uid, chosen_epoch=record.epoch)
             if record.primary == self.copy.node.id:
                 self._chosen_epoch = max(self._chosen_epoch, history.chosen_epoch)
                 self.copy.missed = max(self.copy.missed, history.missed or self.copy.missed)

@@ -146,7 +146,6 @@ class VolumeTransferHandlers:
     @handles(shoal_routes.HOLD_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:
         """Copy the volume `name` from the hold's source node to its target node."""
-        # COMPAT(peer 0.6): A newer client asks for a pass.
         await self._backend.read(call)
         hold = volume_moves.stopped_hold(self._memory, call.parts["id"])
         name = call.text("name")

@@ -11,7 +11,6 @@ def updated_histories(
     known: NodeHistories, report: ReplicationReport, histories: Sequence[CopyHistory]
 ) -> NodeHistories:
     """Return what is known after a report."""
-    # COMPAT(peer 0.5): Agents before 0.6 send no `histories`.
     reported = {history.uid: history for history in histories}
     copies = (
         _updated(known.copy_of(uid), copy, reported.get(uid, CopyHistory(uid=uid)))

@@ -46,7 +46,6 @@ from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, No
 from shoal.model.ids import NodeID
 from shoal.model.nodes.reboots import ENDED_PHASES, QUEUE, RollingReboot
 from shoal.model.objects import Node, Service, Task
-from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import Availability, TaskState
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
@@ -188,7 +187,6 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
     if source is not None and target is not None:
         if reboot := awaited_reboot(view, request):
             raise Conflict(f"nothing was moved: a move must wait for {reboot}")
-        _check_plain(view, volumes, source)
         _check_source(view, volumes, source, target)
         _check_target(view, volumes, source, target)
     return hold
@@ -205,17 +203,6 @@ def _check_no_upgrade(view: View, volume: str, *, is_written: bool) -> None:
                     f" `{rollback_command(record.app, kept.version)}` returns to them, and"
                     " gives up all later writes"
                 )
-
-
-def _check_plain(view: View, volumes: tuple[str, ...], source: Node) -> None:
-    """Refuse to copy the files of a replicated volume."""
-    # COMPAT(peer 0.2): A command before 0.3 asks for that.
-    for name in volumes:
-        volume = view.keyed(ReplicatedVolume, name)
-        if volume is not None and source.id in volume.record.copies:
-            raise FailedPrecondition(
-                f"volume {name} is replicated: move it with `shoal volume move` of Shoal 0.3"
-            )
 
 
 def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: Node) -> None:

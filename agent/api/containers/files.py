@@ -83,8 +83,7 @@ class ArchiveHandlers:
                 shown_name=call.parts["id"],
             )
         self._engine.lifecycle.publish(container, "extract-to-dir")
-        # COMPAT(peer 0.5): Nodes before 0.6 ignore the flag, so the client needs a
-        # confirmation.
+        # COMPAT(peer 0.7): Without a body, the CLI of 0.7 warns that the owners have changed.
         return call.json({"InPlace": True}) if call.flag("inPlace") else call.empty(200)
 
     @handles(docker_routes.CONTAINER_CHANGES)

@@ -51,6 +51,7 @@ _LABELS = {
     "org.mobyproject.buildkit.worker.moby.host-gateway-ip": HOST_GATEWAY_ADDRESS,
     # Signals to clients that the engine can export archives and caches, and push.
     "org.mobyproject.buildkit.worker.snapshotter": "overlayfs",
+    # COMPAT(peer 0.7): The CLI of 0.7 sends the attribute only to a builder with this label.
     BUILD_GROUP: "true",
 }
 

@@ -61,13 +61,9 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
                 used = await _minutes_of(
                     hosts, node, replace(query, services=frozenset({DISK}))
                 )
-                # COMPAT(peer 0.6): An agent before 0.7 reports 0 bytes, which is a gap.
+                # COMPAT(stored 0.6): Minutes from before 0.7 have 0 bytes, which is a gap.
                 used = [minute if minute and minute.memory else None for minute in used]
                 disk[:] = add_minutes(disk, used)
-                if minutes[-1] and not used[-1]:
-                    warnings.append(
-                        f"The disk chart lacks {node.name}: it runs an earlier version of Shoal"
-                    )
         except ClusterError as error:
             warnings.append(f"The metrics of {node.name} are missing: {error}")
 

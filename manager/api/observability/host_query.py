@@ -13,7 +13,7 @@ from manager.api.backend import Backend
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.api.routes.docker_routes import PING
-from shoal.model.errors import ClusterError, ErrorCode, NotFound, Unavailable
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
 
@@ -52,7 +52,7 @@ class HostQuery:
                     sending = client.send(Request("GET", target))
                     response = await stack.enter_async_context(sending)
                 if response.status != HTTPStatus.OK:
-                    raise refusal(await response.error())
+                    raise await response.error()
                 async for line in response.lines():
                     await self._wait_for_turn()
                     yield msgspec.json.decode(line, type=kind)
@@ -76,11 +76,3 @@ class HostQuery:
         """Handle one node per event loop iteration, so a burst cannot block the loop."""
         async with self._turn:
             await asyncio.sleep(0)
-
-
-def refusal(error: ClusterError) -> ClusterError:
-    """Return the error to report for an agent's error response."""
-    # An agent without this route forwards it to its manager, or reports that it has no manager.
-    if isinstance(error, NotFound) or error.code == ErrorCode.NOT_A_MANAGER:
-        return Unavailable("it runs an earlier version of Shoal")
-    return error

@@ -122,7 +122,7 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         tail=None if tail < 0 else tail,
         skips_archive=not call.flag("archived", default=True),
         owners=None if prefixes else selected_owners(view, call),
-        # COMPAT(peer 0.6): An older client's --tail would keep only the end of a trace.
+        # A client that counts lines for `tail` would keep only the end of a trace.
         keeps_traces=call.flag("traces", default=tail < 0),
         lines_before=_context_lines(call, "linesbefore"),
         lines_after=_context_lines(call, "linesafter"),
@@ -214,13 +214,9 @@ class _ClusterSearch:
         """Read one node's logs; with `follow`, reconnect after a failure."""
         while True:
             failure = ClusterError("its response was cut off")
-            reached = self._reached.get(node.id)
             try:
                 async with alongside(self._fail_when_down(node.id)):
                     await self._read_once(node.id)
-                if node.id in self._awaited and self._reached.get(node.id) != reached:
-                    # COMPAT(peer 0.3): An agent before 0.4 sends one page of the whole.
-                    continue
             except ClusterError as error:
                 failure = error
             is_first = node.id in self._awaited

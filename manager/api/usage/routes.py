@@ -10,7 +10,6 @@ from aiohttp import web
 from manager.access.ownership import known_apps
 from manager.agents.node_requests import ask_node
 from manager.api.backend import Backend
-from manager.api.observability.host_query import refusal
 from manager.api.observability.selection import nodes_to_ask
 from manager.api.usage.disk_report import disk_report
 from manager.api.usage.load_report import load_report
@@ -75,7 +74,7 @@ class UsageHandlers:
             try:
                 status, body = await ask_node(agents, node, "GET", route.path(), seconds)
                 if status != HTTPStatus.OK:
-                    raise refusal(error_from_response(status, body))
+                    raise error_from_response(status, body)
                 answers.append((node, msgspec.json.decode(body, type=kind)))
             except (ClusterError, msgspec.DecodeError) as error:
                 missing.append(MissingNode(node=node.name, reason=str(error)))

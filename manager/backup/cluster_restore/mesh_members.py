@@ -27,7 +27,7 @@ def check_host(backup: View, membership: MeshMembership | None) -> None:
     if wanted and present != wanted:
         raise FailedPrecondition(
             f"the backup's cluster has the mesh {wanted}, and this host is not in it: use"
-            " `shoal restore` of version 0.3 or later on a host that is in no cluster"
+            " `shoal restore` on a host that is in no cluster"
         )
     if present and not wanted:
         raise FailedPrecondition(

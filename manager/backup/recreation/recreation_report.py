@@ -69,7 +69,6 @@ def recreation_status(
         awaited_data=tuple(sorted({v.app for v in awaited_volumes(view)} | restoring)),
         to_replicate=tuple(plain if replicates else ()),
         services=tuple(_services(view, record, judge, waiting)),
-        is_judged=True,
         obstacles=tuple(_obstacles(view, record, gone)),
         remarks=(
             *_about_deploys(view, record),

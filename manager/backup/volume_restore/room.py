@@ -13,7 +13,7 @@ from shoal.common.aio.concurrent import run_all
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.backups.volume_backups import DUMP, RestoredVolume
-from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.volumes.room import CopySize, DiskRoom, Fit, compare, restored_size, total_size
 
@@ -52,15 +52,13 @@ class RestoreRoom:
     async def _check_node(
         self, volumes: Sequence[RestoredVolume], deletes_first: bool, may_delete_first: bool
     ) -> str:
-        node, disk = volumes[0].hostname, None
+        node = volumes[0].hostname
         try:
             disk = (await self._use(volumes[0])).room
         except ClusterError:  # the restore itself reports a node that does not respond
             if deletes_first:
                 raise
-        # COMPAT(peer 0.6): An older agent reports no room, and cannot empty a volume.
-        if disk is None and deletes_first:
-            raise FailedPrecondition(f"--delete-first needs Shoal 0.7: upgrade node {node}")
+            return ""
         if disk is not None and deletes_first:
             disk = await self._after_deletion(volumes, disk)
         if disk is None:

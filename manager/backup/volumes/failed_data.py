@@ -46,7 +46,7 @@ def with_verdict(
     name = volume.name
     if not failed:
         return _without_failures(check, name)
-    # COMPAT(peer 0.6): A manager before 0.7 removes a volume only from `failed_on`.
+    # COMPAT(stored 0.6): A manager before 0.7 removed a volume only from `failed_on`.
     earlier = check.failed_snapshots.get(name, ()) if name in check.failed_on else ()
     snapshots = tuple(dict.fromkeys((*earlier, volume.snapshot)))[-_KEPT_SNAPSHOTS:]
     return replace(

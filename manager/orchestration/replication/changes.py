@@ -116,7 +116,6 @@ def holders(view: View, volume: ReplicatedVolume) -> list[NodeID]:
 
 def moved_claims(view: View, volume: ReplicatedVolume, node: NodeID) -> list[Change]:
     """Point a volume's claims at a node."""
-    # COMPAT(peer 0.2): A leader of 0.2 knows only the claims.
     return [
         Update(replace(claim, node_id=node, hostname=hostname_of(view, volume, node)))
         for claim in _claims(view, volume.name)

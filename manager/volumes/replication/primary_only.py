@@ -22,7 +22,6 @@ def check_only_primary(view: View, name: str, nodes: Collection[NodeID]) -> None
         raise FailedPrecondition(
             f"volume {name} is replicated, so its files are read and written only on"
             f" {primary_name(view, volume)}. To use it on another node, run `shoal volume move`"
-            " with Shoal 0.3 or later"
         )
 
 

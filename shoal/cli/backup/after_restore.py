@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import HostInfo, host_info
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
@@ -77,11 +77,7 @@ def _put_first(info: HostInfo, url: str, cluster: SavedCluster) -> None:
 
 async def about_webhooks(client: Client) -> list[str]:
     """Name the git sources whose webhook URL has a manager's address instead of a domain."""
-    try:
-        apps = [s.app for s in await client.get(SOURCE_LIST.path(), list[SourceStatus])]
-    except UnknownRoute:
-        # COMPAT(peer 0.3): A manager before 0.4 lacks the route.
-        return []
+    apps = [s.app for s in await client.get(SOURCE_LIST.path(), list[SourceStatus])]
     if not apps:
         return []
     advice = (

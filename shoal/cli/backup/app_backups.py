@@ -15,7 +15,6 @@ from shoal.cli.backup.volume_status import (
     check_definitions,
     check_volumes,
     failing,
-    needing_volume_backups,
     print_uncovered,
     print_volumes,
     reasons_of,
@@ -116,8 +115,7 @@ async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
     request = BackupRequest(
         volumes=tuple(arguments.volumes), fresh=arguments.fresh, with_definition=True
     )
-    with needing_volume_backups(client):
-        await client.send("POST", APP_BACKUP_CREATE.path(app=app), body=request)
+    await client.send("POST", APP_BACKUP_CREATE.path(app=app), body=request)
     async with showing_copies(client, app):
         status = await wait_for_backups(client, APP_BACKUP_STATUS.path(app=app), is_named)
     if status.volumes:
@@ -137,9 +135,8 @@ def _read_source(arguments: argparse.Namespace) -> None:
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await named_app(client, arguments)
     route = APP_BACKUP_LIST if arguments.source is None else APP_BACKUP_SEARCH
-    with needing_volume_backups(client):
-        path = route.path(app=app)
-        backups = await client.call(route.method, path, list[AppBackup], body=arguments.source)
+    path = route.path(app=app)
+    backups = await client.call(route.method, path, list[AppBackup], body=arguments.source)
     if arguments.json:
         print_json(backups)
         return 0

@@ -16,10 +16,8 @@ from shoal.cli.backup.app_backups import (
 from shoal.cli.backup.definition_restore import restore_with_definition
 from shoal.cli.backup.files import warn_of_temporary_keys
 from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
-from shoal.cli.backup.volume_status import needing_volume_backups
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.times import parse_time
@@ -38,7 +36,7 @@ from shoal.model.api.volume_backups import (
     RestoreStatus,
     app_command,
 )
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.errors import InvalidArgument, NotFound
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -177,20 +175,14 @@ def _check_deploy_flags(arguments: argparse.Namespace) -> None:
 
 async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
     app = arguments.into or await named_app(client, arguments)
-    with needing_volume_backups(client):
-        await client.send("DELETE", APP_RESTORE_CANCEL.path(app=app))
+    await client.send("DELETE", APP_RESTORE_CANCEL.path(app=app))
     print(f"Cancelled the restore of {app}.")
     return 0
 
 
 async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
     app = arguments.into or await named_app(client, arguments)
-    try:
-        await client.send("POST", APP_START_EMPTY.path(app=app))
-    except UnknownRoute as error:
-        raise FailedPrecondition(
-            f"--start-empty needs Shoal 0.4: upgrade {client.url}"
-        ) from error
+    await client.send("POST", APP_START_EMPTY.path(app=app))
     print(f"The services of {app} no longer wait, and start with empty volumes.")
     return 0
 
@@ -198,14 +190,11 @@ async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     source = await named_app(client, arguments)
     app, request = arguments.into or source, replace(arguments.request, from_app=source)
-    if request.delete_first:
-        await require_release(client, "0.7", "--delete-first")
     whole = app_command("restore", app, ("--deploy", *_source_flags(arguments)))
     other_way = f"Without the project, an admin can bring back the app itself: {whole}"
     try:
-        with needing_volume_backups(client):
-            path = APP_RESTORE_PLAN.path(app=app)
-            plan = await client.call("POST", path, RestorePlan, body=request)
+        path = APP_RESTORE_PLAN.path(app=app)
+        plan = await client.call("POST", path, RestorePlan, body=request)
     except NotFound as error:
         if await _lacks(client, app, source):
             raise NotFound(f"{error}\n{other_way}") from error

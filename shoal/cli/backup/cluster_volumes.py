@@ -3,7 +3,6 @@
 import argparse
 import sys
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 
 from shoal.cli.apps.app_selection import (
     add_app_argument,
@@ -35,7 +34,6 @@ from shoal.model.errors import (
     InvalidArgument,
     NotFound,
     Unavailable,
-    Unimplemented,
 )
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import utc_text, with_suggestion
@@ -69,16 +67,10 @@ async def _inventory(client: Client, *, sizes: bool) -> Inventory:
     return await client.get(INVENTORY.path(kind="volumes"), Inventory, query=query)
 
 
-def _check_manager_version(volumes: Sequence[InventoryItem]) -> None:
-    if not all(volume.hostname for volume in volumes):
-        raise Unimplemented("this manager runs a Shoal older than 0.3: upgrade the cluster")
-
-
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     await check_version(client)
     inventory = await _inventory(client, sizes=not arguments.no_size)
     volumes = sorted(inventory.items, key=lambda volume: (volume.name, volume.hostname))
-    _check_manager_version(volumes)
     if arguments.app:
         volumes = await _volumes_of(client, arguments.app, volumes)
     if arguments.json:
@@ -143,13 +135,9 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     """Find every volume first, so that a wrong name deletes nothing."""
     known: Sequence[InventoryItem] = ()
     if await is_manager(client):
-        # COMPAT(peer 0.1): 0.1 has no such route.
-        with suppress(NotFound):
-            known = (await _inventory(client, sizes=False)).items
+        known = (await _inventory(client, sizes=False)).items
     elif arguments.all_nodes or app_flag(arguments):
         raise FailedPrecondition(f"--all-nodes and --app need a manager: {ON_A_MANAGER}")
-    if arguments.all_nodes or app_flag(arguments):
-        _check_manager_version(known)
     names = dict.fromkeys(_full_name(text, arguments, known) for text in arguments.volumes)
     replicated = await _replicated(client, list(names), arguments, known)
     known = [volume for volume in known if volume.replication is None]
@@ -217,15 +205,15 @@ def _full_name(text: str, arguments: argparse.Namespace, known: Sequence[Invento
 async def _copies(
     client: Client, name: str, arguments: argparse.Namespace, known: Sequence[InventoryItem]
 ) -> list[HostVolume]:
-    copies = [volume for volume in known if volume.name == name and volume.hostname]
-    if not copies and not arguments.node and any(volume.hostname for volume in known):
+    copies = [volume for volume in known if volume.name == name]
+    if not copies and not arguments.node and known:
         app = current_app(arguments)
         keys = (
             volume.name.removeprefix(f"{app}_") for volume in known if app and volume.app == app
         )
         sentence = f"no such volume on any node: {name}; see `shoal volume ls`"
         raise NotFound(with_suggestion(sentence, name, keys))
-    # COMPAT(peer 0.1): No copies are known under 0.1, just as on a worker.
+    # On a worker, no copies are known.
     if arguments.node or not copies:
         return [await find_volume(client, name, arguments.node, choose=list)]
     if len(copies) > 1 and not arguments.all_nodes:

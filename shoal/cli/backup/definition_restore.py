@@ -18,7 +18,7 @@ from shoal.cli.backup.restore_progress import (
     next_status,
     print_undo,
 )
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import Verdict
@@ -101,8 +101,6 @@ async def _plan(
     try:
         path = DEFINITION_RESTORE_PLAN.path(app=app)
         return await client.call("POST", path, DefinitionRestorePlan, body=request)
-    except UnknownRoute as error:
-        raise FailedPrecondition(f"--deploy needs Shoal 0.4: upgrade {client.url}") from error
     except PermissionDenied as error:
         raise PermissionDenied(
             f"{error}. Only an admin may use --deploy; without it, a deployer restores volumes"

@@ -3,7 +3,7 @@
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 
 from msgspec import Struct
@@ -170,15 +170,11 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
     There may be such a reason when the volume's original node is lost.
     """
     if not node and await is_manager(client):
-        # COMPAT(peer 0.2): A manager before 0.3 has no such route.
-        with suppress(NotFound):
-            target = await client.get(
-                VOLUME_RESTORE_TARGET.path(), RestoreTarget, query={"name": name}
-            )
-            if target.node_id:
-                return HostVolume(
-                    client, name, target.node_id, target.hostname
-                ), target.obstacle
+        target = await client.get(
+            VOLUME_RESTORE_TARGET.path(), RestoreTarget, query={"name": name}
+        )
+        if target.node_id:
+            return HostVolume(client, name, target.node_id, target.hostname), target.obstacle
     return await find_volume(client, name, node), ""
 
 
@@ -217,7 +213,6 @@ async def find_volume(
 
 async def wait_for_reboots(client: Client, request: HoldRequest) -> None:
     """Wait until no node of a move has a reboot before it."""
-    # COMPAT(peer 0.4): Managers before 0.5 never wait.
     said, follower, query = "", Follower(), {"check": "1", "reboots": "1"}
     follower.patience = _PATIENCE_SECONDS  # this manager may be the node that reboots
     check = partial(
@@ -267,4 +262,4 @@ async def _renew(client: Client, hold: HoldStatus, stopped: asyncio.Event) -> No
         if (await follower.poll(client.call, "POST", path, HoldStatus)).stopped:
             stopped.set()
         if not stopped.is_set() and follower.waited > hold.stop_seconds + _PATIENCE_SECONDS:
-            raise Unavailable("the volume's tasks did not stop, or the leader is not upgraded")
+            raise Unavailable("the volume's tasks did not stop")

@@ -1,19 +1,15 @@
 """Asks a manager for the passes that copy one moving volume, and shows their progress."""
 
 import sys
-from contextlib import suppress
 
 from msgspec.structs import replace
-from multidict import MultiDict
 
 from shoal.cli.apps.progress.copy_display import showing_copy
 from shoal.cli.backup.host_volume import HostVolume
-from shoal.cli.client.api import UnknownRoute
-from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
-from shoal.model.api.routes.shoal_routes import HOLD_COPY, VOLUME_MOVE_PASS
+from shoal.model.api.routes.shoal_routes import VOLUME_MOVE_PASS
 from shoal.model.api.volume_moves import MoveEvent, MovePass
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.volumes.copy_progress import CopyProgress
@@ -35,7 +31,6 @@ class MovingVolume:
         self._request = MovePass(
             volume=source.name, source=source.node, target=target.node, force=force, size=size
         )
-        self._is_manager_old = False
         self._token = ""
         self.has_partial_copy = False
 
@@ -46,20 +41,18 @@ class MovingVolume:
     async def fetch_images(self) -> None:
         """Have the target fetch the images of the volume's services while they run."""
         request, named = replace(self._request, is_of_images=True), ""
-        # COMPAT(peer 0.6): With an older manager, the new tasks fetch their images.
-        with suppress(UnknownRoute):
-            path = VOLUME_MOVE_PASS.path()
-            async with self._source.client.stream("POST", path, body=request) as chunks:
-                async for event in json_lines(chunks, MoveEvent):
-                    if event.warning:
-                        print(f"warning: {printable(event.warning)}", file=sys.stderr)
-                    elif event.image not in ("", named):
-                        named = event.image
-                        line = f"Fetching image {named} on {self._target_name}"
-                        print(printable(line), file=sys.stderr)
-                    elif event.is_last:
-                        return
-            raise Unavailable(f"volume {request.volume} was not moved: the manager has stopped")
+        path = VOLUME_MOVE_PASS.path()
+        async with self._source.client.stream("POST", path, body=request) as chunks:
+            async for event in json_lines(chunks, MoveEvent):
+                if event.warning:
+                    print(f"warning: {printable(event.warning)}", file=sys.stderr)
+                elif event.image not in ("", named):
+                    named = event.image
+                    line = f"Fetching image {named} on {self._target_name}"
+                    print(printable(line), file=sys.stderr)
+                elif event.is_last:
+                    return
+        raise Unavailable(f"volume {request.volume} was not moved: the manager has stopped")
 
     async def copy_in_advance(self) -> float:
         """Make one pass while the services run; return its seconds."""
@@ -77,24 +70,13 @@ class MovingVolume:
     async def hand_over(self, hold: str) -> None:
         """Give the target its volume: the completed copy, or else a whole one."""
         name = self._source.name
-        # COMPAT(peer 0.6): An older manager makes no passes.
-        if self._is_manager_old:
-            query = MultiDict({"name": name, "force": str(int(self._request.force))})
-            labels = (await Follower().ask(self._source.use)).labels
-            query.extend([("label", f"{k}={v}") for k, v in labels.items()])
-            await self._source.client.send("POST", HOLD_COPY.path(id=hold), query=query)
-        else:
-            request = replace(self._request, hold=hold, token=self._token)
-            if (last := await self._follow(request, f"Copying {name}")).obstacle:
-                raise FailedPrecondition(f"volume {name} was not moved: {last.obstacle}")
+        request = replace(self._request, hold=hold, token=self._token)
+        if (last := await self._follow(request, f"Copying {name}")).obstacle:
+            raise FailedPrecondition(f"volume {name} was not moved: {last.obstacle}")
         self.has_partial_copy = False
 
     async def _run_pass(self, request: MovePass, title: str) -> None:
-        try:
-            last = await self._follow(request, title)
-        except UnknownRoute:
-            last = MoveEvent(obstacle="the manager runs a release before 0.7")
-            self._is_manager_old = True
+        last = await self._follow(request, title)
         self._token = last.token
         if last.obstacle:
             self._request = replace(self._request, is_whole=True)

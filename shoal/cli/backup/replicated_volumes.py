@@ -4,7 +4,6 @@ import argparse
 import re
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
 
 from shoal.cli.apps.targets import volume_name
 from shoal.cli.backup.host_volume import (
@@ -15,7 +14,7 @@ from shoal.cli.backup.host_volume import (
     places_of,
     wait_for_reboots,
 )
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
@@ -64,14 +63,6 @@ def add_commands(commands: Subcommands) -> None:
         set_action(command, action, needs_manager=False)
 
 
-async def list_replicated(client: Client) -> list[ReplicatedVolumeStatus]:
-    """Return a manager's replicated volumes."""
-    # COMPAT(peer 0.2): A manager before 0.3 has none.
-    with suppress(UnknownRoute):
-        return await _statuses(client)
-    return []
-
-
 async def replicated_among(client: Client, names: Sequence[str], node: str) -> list[str]:
     """Return the names that mean a replicated volume, and not a plain one on `node`."""
     if not await is_manager(client):
@@ -81,7 +72,7 @@ async def replicated_among(client: Client, names: Sequence[str], node: str) -> l
     return [s.name for s in statuses if not place or place in (c.node for c in s.copies)]
 
 
-async def _statuses(client: Client) -> list[ReplicatedVolumeStatus]:
+async def list_replicated(client: Client) -> list[ReplicatedVolumeStatus]:
     path = shoal_routes.REPLICATED_VOLUME_LIST.path()
     return await client.get(path, list[ReplicatedVolumeStatus])
 
@@ -113,7 +104,9 @@ async def _replicate(client: Client, arguments: argparse.Namespace) -> int:
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
     _print_effects(plan)
     change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
-    statuses = {status.name: status for status in await Follower(_LIST).ask(_statuses, client)}
+    statuses = {
+        status.name: status for status in await Follower(_LIST).ask(list_replicated, client)
+    }
     for name in change.volumes:
         status = statuses.get(name)
         if (status is None) is not request.off:
@@ -148,17 +141,15 @@ async def move(client: Client, names: tuple[str, ...], arguments: argparse.Names
             "--keep and --force are for plain volumes: the old node always keeps a current copy"
             " of a replicated volume, and no other files are replaced"
         )
-    # COMPAT(peer 0.4): A manager before 0.5 refuses the hold.
-    with suppress(FailedPrecondition, InvalidArgument):
-        if not arguments.dry_run:
-            await wait_for_reboots(client, HoldRequest(volumes=names, target=arguments.to))
+    if not arguments.dry_run:
+        await wait_for_reboots(client, HoldRequest(volumes=names, target=arguments.to))
     request = MoveRequest(volumes=names, to=arguments.to)
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
     _print_effects(plan)
     if not plan.volumes or arguments.dry_run:
         return 0
     if arguments.before:
-        primary = next(s for s in await _statuses(client) if s.name == names[0]).copies[0]
+        primary = next(s for s in await list_replicated(client) if s.name == names[0]).copies[0]
         source = await find_volume(client, names[0], primary.node)
         await source.run_hook(arguments.before, arguments.hook_user)
     change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
@@ -188,7 +179,7 @@ async def _wait_for_services(client: Client, change: VolumeChange) -> None:
 
 
 async def _progress(client: Client, names: Sequence[str]) -> list[ReplicatedVolumeStatus]:
-    statuses = [status for status in await _statuses(client) if status.name in names]
+    statuses = [status for status in await list_replicated(client) if status.name in names]
     if any(status.state is VolumeState.UNKNOWN for status in statuses):
         raise Unavailable(f"{client.url} has no quorum")
     return statuses

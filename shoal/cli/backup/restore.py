@@ -155,13 +155,7 @@ async def _send(
         return await client.call("POST", path, RestoreReport, body=snapshot, query=query)
     body = msgspec.json.encode(Origin(passphrase=arguments.new_passphrase)) + b"\n" + snapshot
     query["origin"] = "1"
-    try:
-        return await client.call("POST", path, RestoreReport, body=body, query=query)
-    except InvalidArgument as error:
-        raise InvalidArgument(
-            f"{error}. If the host has a Shoal before 0.5, it cannot take two passphrases:"
-            f" upgrade it, or set only {files.PASSPHRASE}, to the earlier one"
-        ) from error
+    return await client.call("POST", path, RestoreReport, body=body, query=query)
 
 
 def mesh_in(snapshot: bytes) -> MeshTopology | None:

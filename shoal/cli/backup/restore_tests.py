@@ -6,7 +6,7 @@ import sys
 from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup.app_backups import add_parser, add_volume_argument, named_app
 from shoal.cli.backup.volume_status import STATUS_COMMAND, duration_text
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.subcommands import Subcommands, set_action
 from shoal.common.error_text import printable
@@ -34,12 +34,7 @@ def add_commands(commands: Subcommands) -> None:
 async def _test(client: Client, arguments: argparse.Namespace) -> int:
     app = await named_app(client, arguments)
     request = RestoreTestRequest(volumes=tuple(arguments.volumes))
-    try:
-        await client.send("POST", APP_RESTORE_TEST.path(app=app), body=request)
-    except UnknownRoute as error:
-        raise FailedPrecondition(
-            f"restore tests need Shoal 0.4: upgrade {client.url}"
-        ) from error
+    await client.send("POST", APP_RESTORE_TEST.path(app=app), body=request)
     async with showing_copies(client, app):
         volumes = await _wait(client, app, request)
     for volume in volumes:

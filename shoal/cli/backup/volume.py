@@ -239,8 +239,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         await volume.wait_for_services()
         await volume.run_hook(arguments.after, arguments.hook_user)
     await judge_services(client, services)
-    # COMPAT(peer 0.5): A manager before 0.6 names no services.
-    await volume.wait_for_services()
+    await volume.wait_for_services()  # the tasks of jobs get no verdict
     return 0
 
 

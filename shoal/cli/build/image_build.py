@@ -92,12 +92,11 @@ class ImageBuild:
         async with self._connected(work, caches) as channel:
             control: Any = control_pb2_grpc.ControlStub(channel)
             worker = control_pb2.WorkerRecord()
-            if group or needs_worker(self._settings):  # it takes a round trip
+            if needs_worker(self._settings):  # it takes a round trip
                 worker = (await control.ListWorkers(control_pb2.ListWorkersRequest())).record[0]
             request = solve_request(self._settings, images, worker, platform.node())
             request.Ref = request.Session = self._id
-            # COMPAT(peer 0.2): Hosts before 0.3 would refuse the attribute.
-            if group and BUILD_GROUP in worker.Labels:
+            if group:
                 request.FrontendAttrs[BUILD_GROUP] = group
             request.Cache.CopyFrom(caches.options)
             if len(self._settings.platforms) > 1:

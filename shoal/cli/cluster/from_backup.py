@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from shoal.cli.backup import files, places
 from shoal.cli.backup.passphrases import OLD_PASSPHRASE, choose_passphrases
 from shoal.cli.backup.snapshot_facts import SnapshotFacts, facts_of
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.cli.cluster.installation.checks import Objection
@@ -27,11 +27,9 @@ from shoal.model.api.routes.shoal_routes import RECREATE, RECREATION_STATUS
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.recreation import Origin, RecreationStatus
 from shoal.model.errors import (
-    ErrorCode,
     FailedPrecondition,
     InvalidArgument,
     NotFound,
-    Unavailable,
 )
 
 _REPOSITORIES = ("volumes/", "apps/")
@@ -104,25 +102,11 @@ class Backup(Struct, frozen=True, kw_only=True):
     async def found(self, client: Client, address: str) -> None:
         """Make a host that is in its mesh the first manager."""
         body = msgspec.json.encode(self.origin) + b"\n" + self.snapshot
-        try:
-            await client.send("POST", RECREATE.path(), body=body, query={"advertise": address})
-        except (UnknownRoute, Unavailable) as error:
-            # COMPAT(peer 0.3): A host before 0.4 that is in no cluster gives this answer for a
-            # route it lacks.
-            if isinstance(error, Unavailable) and error.code != ErrorCode.NOT_A_MANAGER:
-                raise
-            raise FailedPrecondition(
-                "its Shoal is too old for --from: install this version there,"
-                " without an older --package, and run `shoal restart`"
-            ) from error
+        await client.send("POST", RECREATE.path(), body=body, query={"advertise": address})
 
     async def check_continues(self, client: Client, host: str) -> None:
         """Refuse a manager whose cluster an earlier run has not made from this backup's."""
-        try:
-            status = await Follower().ask(read_status, client)
-        except UnknownRoute:
-            # COMPAT(peer 0.3): A manager before 0.4 lacks the route, and was not recreated.
-            status = None
+        status = await Follower().ask(read_status, client)
         if status is None or status.cluster_id != self.facts.cluster_id:
             raise FailedPrecondition(
                 f"{host} is a node of a cluster that was not created from these backups: name"

@@ -14,7 +14,7 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.backup.after_restore import about_dns, about_tokens, about_webhooks
 from shoal.cli.backup.replicated_volumes import carry_out
 from shoal.cli.backup.restore_progress import poll_restore
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.from_backup import read_status
 from shoal.cli.cluster.take_over import describe_paused, take_over
@@ -46,13 +46,6 @@ _STATUS = "shoal status"
 _APPS_AT_ONCE = 4
 _HEAD_START_SECONDS = 5.0
 """How long services with volumes start alone. They may need the app's others to get ready."""
-# COMPAT(peer 0.6): A manager before 0.7 has no verdicts, so the command needs these times.
-_STEADY_SECONDS = 1.0
-"""How long all services must be ready: one may exit right after its start."""
-_STUCK_SECONDS = 10.0
-"""How long a stuck service gets for another attempt, and one that has crashed must run."""
-_START_SECONDS = 600.0
-"""How long to wait while no further service becomes ready."""
 
 
 class RecreatedApps:
@@ -112,11 +105,6 @@ class RecreatedApps:
             self._show(app, "Fetching", "its newer definition")
             try:
                 await self._use_definition(app)
-            except UnknownRoute:
-                # COMPAT(peer 0.4): A manager before 0.5 cannot use a newer definition.
-                self._without_definition[app] = (
-                    "that needs Shoal 0.5: run `shoal cluster upgrade`"
-                )
             except ClusterError as error:
                 self._without_definition[app] = str(error)
 
@@ -200,22 +188,11 @@ class RecreatedApps:
             self._remarks.append(f"Volume {volume} could not be replicated: {error}")
 
     async def _wait_for_services(self) -> RecreationStatus:
-        were_ready, follower = set[str](), Follower(_STATUS)
-        progress_at = late_at = 0.0
+        follower = Follower(_STATUS)
         while True:
             status = await self._status(follower)
-            now = follower.waited
             late = [service for service in status.services if not service.is_ready]
-            if (ready := {s.name for s in status.services if s.is_ready}) - were_ready:
-                were_ready, progress_at = were_ready | ready, now
-            if status.is_judged:
-                is_over = all(service.is_stuck for service in late)
-            elif late:
-                patience = _STUCK_SECONDS if all(s.is_stuck for s in late) else _START_SECONDS
-                late_at, is_over = now, now - progress_at >= patience
-            else:
-                has_crashed = any(service.has_crashed for service in status.services)
-                is_over = now - late_at >= (_STUCK_SECONDS if has_crashed else _STEADY_SECONDS)
+            is_over = all(service.is_stuck for service in late)
             for app in sorted(_apps_of(status)):
                 own = ", ".join(s.name for s in late if app == (s.app or s.name))
                 if not own:

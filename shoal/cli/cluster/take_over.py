@@ -2,9 +2,8 @@
 
 import argparse
 import sys
-from contextlib import suppress
 
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
@@ -34,10 +33,7 @@ async def describe_paused(client: Client) -> list[str]:
 
 
 async def _status(client: Client) -> TakeOverStatus:
-    # COMPAT(peer 0.3): A manager before 0.4 pauses nothing.
-    with suppress(UnknownRoute):
-        return await client.get(TAKE_OVER_STATUS.path(), TakeOverStatus)
-    return TakeOverStatus()
+    return await client.get(TAKE_OVER_STATUS.path(), TakeOverStatus)
 
 
 def _paused(status: TakeOverStatus) -> list[str]:

@@ -10,7 +10,6 @@ import msgspec
 from shoal.cli.apps.app_selection import app_flag, selected_app
 from shoal.cli.apps.progress.display import say
 from shoal.cli.client.api import Client
-from shoal.cli.client.version_check import require_release
 from shoal.cli.client.waiting import reminding
 from shoal.cli.cp.receiving import destination_of, receive
 from shoal.cli.times import parse_time
@@ -64,7 +63,6 @@ async def backup_query(
         at=None if arguments.at is None else parse_time(arguments.at, SystemClock().now()),
         backup="" if arguments.backup in (None, _LATEST) else arguments.backup,
     )
-    await require_release(client, "0.7", "reading files from a backup")
     return app, msgspec.to_builtins(wanted)
 
 

@@ -192,12 +192,7 @@ async def _upload(
     meter = CopyMeter()
     with showing_copy(f"Copying to {replica}", meter.progress):
         meter.total = await asyncio.to_thread(content_size, local.path) if local else None
-        keeps_owners = await files.write(place.directory, _archive(local, place.name, meter))
-    if not keeps_owners:
-        say(
-            f"warning: {replica.host} runs Shoal before 0.6, so the copied files belong to the"
-            " container's user. If the app has another user, run chown with `shoal exec`"
-        )
+        await files.write(place.directory, _archive(local, place.name, meter))
     note = "" if mount else " (not in a volume: lost when the task is replaced)"
     say(f"Copied to {place.path} in {replica}{note}")
 

@@ -73,16 +73,13 @@ class TaskFiles:
             headers = await self._client.head(self._archive, query={"path": path, "size": "1"})
         except ClusterError:  # the copy itself reports what matters
             return None
-        # COMPAT(peer 0.6): Nodes before 0.7 send no size.
-        size = headers.get(CONTENT_SIZE.lower(), "")
-        return int(size) if size.isdecimal() else None
+        return int(headers[CONTENT_SIZE.lower()])
 
-    async def write(self, directory: str, archive: AsyncIterable[bytes]) -> bool:
-        """Return whether existing files have kept their owners."""
-        # COMPAT(peer 0.5): Hosts before 0.6 never keep them.
+    async def write(self, directory: str, archive: AsyncIterable[bytes]) -> None:
+        """Unpack an archive in a directory. Existing files keep their owners."""
         flags = dict.fromkeys(("copyUIDGID", "noOverwriteDirNonDir", "inPlace"), "1")
         query = {"path": directory, **flags}
-        return bool(await self._client.send("PUT", self._archive, body=archive, query=query))
+        await self._client.send("PUT", self._archive, body=archive, query=query)
 
     async def resolve(self, written: str) -> Destination:
         """Follow all symlinks of a path, whose parent must exist."""

@@ -12,7 +12,6 @@ from shoal.cli.apps.tasks.run_events import until_created
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
-from shoal.cli.client.version_check import require_release
 from shoal.cli.cp.task_files import TEMPORARY, TaskFiles
 from shoal.common.aio.concurrent import alongside
 from shoal.model.api.apps.lifecycle import CopyRequest, RunEvent
@@ -55,7 +54,6 @@ async def volume_files(
     client: Client, app: str, service: str, replica: Replica, *, reads: str = ""
 ) -> AsyncIterator[tuple[TaskFiles, str]]:
     """Yield a replica's files, and their node's name. `reads` is a path to copy out."""
-    await require_release(client, "0.6", "a copy without a running task")
     request = CopyRequest(
         service=service, slot=replica.slot, node="" if replica.slot else replica.node_id
     )

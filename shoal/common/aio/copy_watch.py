@@ -175,11 +175,10 @@ def note_activity() -> None:
 
 
 def follow_progress(reported: CopyProgress | None) -> None:
-    """Take over what the process that does the work has just reported."""
-    # COMPAT(peer 0.6): An older agent reports no progress. Its heartbeat counts as activity.
-    if (watch := _CURRENT.get()) is not None:
-        watch.reported = reported or watch.reported
-        watch.idle_seconds = min(watch.idle_seconds, reported.idle_seconds if reported else 0.0)
+    """Take over what the process that does the work has just reported, if anything."""
+    if reported is not None and (watch := _CURRENT.get()) is not None:
+        watch.reported = reported
+        watch.idle_seconds = min(watch.idle_seconds, reported.idle_seconds)
 
 
 def watching_processes(

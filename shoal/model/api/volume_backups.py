@@ -115,7 +115,6 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
     method: str = ""
     size: int = 0
     added: int = 0
-    # COMPAT(peer 0.3): Also None from a manager before 0.4.
     restore_test: RestoreTest | None = None
     awaits_take_over: bool = False
 

@@ -36,7 +36,6 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     users: tuple[VolumeUser, ...] = ()
     disk_used: int | None = None
     is_replicated: bool = False
-    # COMPAT(peer 0.6): An older agent reports none of these.
     room: DiskRoom | None = None
     size: CopySize | None = None
     partial_copy: CopySize | None = None

@@ -9,9 +9,6 @@
     POST /shoal/v1/recreation/definition         LostDataRequest -> LaterDefinition
 
 The first route is a host's.
-
-COMPAT(peer 0.3): No version before 0.4 has the first route, so it cannot be taken for a
-restore.
 """
 
 from collections.abc import Mapping
@@ -157,8 +154,6 @@ class RecreatedService(FullJSON, frozen=True, kw_only=True):
     is_ready: bool = False
     is_stuck: bool = False
     is_held: bool = False
-    # COMPAT(peer 0.6): Set only by managers before 0.7, whose status is not `is_judged`.
-    has_crashed: bool = False
     reason: str = ""
 
 
@@ -169,7 +164,6 @@ class RecreationStatus(FullJSON, frozen=True, kw_only=True):
         awaited_images: the apps whose images are still to be fetched from the backups.
         awaited_data: the apps that have a volume on an old node, or a running restore.
         to_replicate: restored volumes that had two copies, and can get their second one now.
-        is_judged: `services` has verdicts, which include the monitor period and all timeouts.
         obstacles: sentences about what keeps apps from running with their data.
         remarks: sentences about what else the user has to do or know.
     """
@@ -180,6 +174,7 @@ class RecreationStatus(FullJSON, frozen=True, kw_only=True):
     awaited_data: tuple[str, ...] = ()
     to_replicate: tuple[str, ...] = ()
     services: tuple[RecreatedService, ...] = ()
-    is_judged: bool = False
+    # COMPAT(peer 0.7): Without this, the CLI of 0.7 ignores the verdicts in `services`.
+    is_judged: bool = True
     obstacles: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()

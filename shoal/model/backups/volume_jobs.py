@@ -171,11 +171,11 @@ class JobEvent(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         is_delayed: this step or an earlier one has explained an unusual wait.
+        progress: only a heartbeat has it.
     """
 
     step: str = ""
     is_delayed: bool = False
-    # COMPAT(peer 0.6): An older agent reports none.
     progress: CopyProgress | None = None
     error: str = ""
     backed_up: BackedUp | None = None

@@ -13,10 +13,7 @@ CHANGE_ID = "shoal.change-id"
 """A pseudo extended attribute that changes whenever the file does, whatever its mtime."""
 
 BUILD_GROUP = "shoal.build-group"
-"""A frontend attribute: builds with the same value rebuild a shared step only once.
-
-A builder that accepts it has a worker label of the same name.
-"""
+"""A frontend attribute: builds with the same value rebuild a shared step only once."""
 
 DIFF_COPY_BATCHES = "/moby.filesync.v1.FileSync/DiffCopyBatches"
 """A session method of `shoal deploy`: BuildKit's `DiffCopy` with many packets per message.

@@ -83,7 +83,6 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
 
     services: frozenset[str] = frozenset()
-    # COMPAT(peer 0.3): Agents before 0.4 ignore it.
     prefixes: tuple[str, ...] = ()
     task: str = ""
     pattern: Annotated[str, msgspec.Meta(max_length=MAX_PATTERN_LENGTH)] = ""
@@ -95,11 +94,9 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_LIMIT)] = DEFAULT_LIMIT
     follow: bool = False
     ended: bool = False
-    # COMPAT(peer 0.3): Agents before 0.4 ignore this and the next two.
     whole: bool = False
     tail: Annotated[int, msgspec.Meta(ge=0)] | None = None
     skips_archive: bool = False
-    # COMPAT(peer 0.6): Agents before 0.7 ignore this and the next three.
     owners: OwnerSelection | None = None
     keeps_traces: bool = False
     lines_before: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0

@@ -44,7 +44,7 @@ class KnownHistory(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     uid: str
     name: str
-    # COMPAT(peer 0.5): A manager before 0.6 stores later reports without updating this.
+    # COMPAT(stored 0.5): A manager before 0.6 stored later reports without updating this.
     epoch: int
     newest: Generation = Generation()
     is_older: bool = False
@@ -74,8 +74,6 @@ class ChosenCopy(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 class AssignedHistory(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """What a node receives with a volume's record.
-
-    COMPAT(peer 0.5): A manager before 0.6 sends none.
 
     Attributes:
         chosen_epoch: that of the `ChosenCopy`, or 0.

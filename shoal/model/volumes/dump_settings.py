@@ -2,7 +2,6 @@
 
 import posixpath
 from collections.abc import Mapping
-from datetime import timedelta
 from typing import Self
 
 from shoal.model.formats.json_names import FullJSON
@@ -15,8 +14,6 @@ from shoal.model.shoal_labels import (
 )
 from shoal.model.volumes.snapshot_content import DumpFormat
 
-# COMPAT(peer 0.6): It applies only with an older manager or agent, which watches no progress.
-_DEFAULT_TIMEOUT = timedelta(minutes=15)
 _FORMATS = {
     "postgres": DumpFormat.POSTGRES,
     "postgresql": DumpFormat.POSTGRES,
@@ -47,8 +44,9 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
     dump: str = ""
     load: str = ""
     path: str = ""
-    silent_seconds: float = _DEFAULT_TIMEOUT.total_seconds()
-    has_timeout: bool = True
+    silent_seconds: float = 0.0
+    # COMPAT(peer 0.7): An agent of 0.7 applies `silent_seconds` unless this is false.
+    has_timeout: bool = False
 
     @property
     def timeout(self) -> float | None:
@@ -59,12 +57,13 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
         text, path = labels.get(DUMP_COMMAND, "").strip(), labels.get(DUMP_PATH, "").strip()
         is_off = text.lower() == "false"
         is_command = bool(text) and not is_off and text.lower() not in _FORMATS
+        timeout = duration(labels, DUMP_TIMEOUT)
         return cls(
             is_off=is_off,
             format=DumpFormat.CUSTOM if is_command else _FORMATS.get(text.lower()),
             dump=text if is_command else "",
             load=labels.get(LOAD_COMMAND, "").strip(),
             path=posixpath.normpath(path) if path else "",
-            silent_seconds=(duration(labels, DUMP_TIMEOUT) or _DEFAULT_TIMEOUT).total_seconds(),
-            has_timeout=bool(duration(labels, DUMP_TIMEOUT)),
+            silent_seconds=timeout.total_seconds() if timeout else 0.0,
+            has_timeout=bool(timeout),
         )

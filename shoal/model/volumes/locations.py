@@ -36,8 +36,6 @@ class TaskVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """Additional volume details that agents report.
 
-    COMPAT(peer 0.2): Agents before 0.3 report none.
-
     Attributes:
         host_mounts: the volumes backed by a directory or device of the host.
         tasks: live tasks of apps that have or had anonymous volumes.
@@ -57,17 +55,17 @@ class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):
 
 
 class NodeVolumeDetails(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A node's volume details, keyed by node ID. `details` is None if the agent sends none."""
+    """A node's volume details, keyed by node ID.
+
+    COMPAT(stored 0.2): `details` is None after a report of an agent before 0.3.
+    """
 
     table = "node-volume-details"
     details: VolumeDetails | None = None
 
 
 class NodeVolumes(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A node's last volume report, keyed by node ID.
-
-    COMPAT(peer 0.1): Agents of 0.1 send none.
-    """
+    """A node's last volume report, keyed by node ID."""
 
     table = "node-volumes"
     report: VolumeReport = VolumeReport()

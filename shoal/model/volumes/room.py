@@ -91,9 +91,9 @@ class Comparison(Struct, frozen=True):
 def compare(subject: str, size: CopySize, node: str, disk: DiskRoom | None) -> Comparison:
     """Judge `subject`, such as "a copy of volume db", on the disk of the node with that name.
 
-    `node` is empty on the node itself. `disk` is None for an agent that does not report it.
+    `node` is empty on the node itself. `disk` is None if the node could not be asked.
     """
-    if disk is None:  # COMPAT(peer 0.6): An older agent reports no room.
+    if disk is None:
         return Comparison(Fit.UNKNOWN)
     place = f"the disk of {node}" if node else "the node's disk"
     free = f"{format_size(disk.free)} free"

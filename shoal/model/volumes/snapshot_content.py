@@ -29,8 +29,6 @@ Spaces separate them. There are several if the service has failed after several 
 """
 MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
 """The tags of a member's volume, which a restore before the first deploy cannot recognize."""
-# COMPAT(peer 0.3): Without the usual tags, versions before 0.4 neither list that snapshot nor
-# delete it.
 PART, OTHER_FILES = "part", "other-files"
 """A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`."""
 AFTER_DUMP = "after-dump"

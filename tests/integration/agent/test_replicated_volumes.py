@@ -33,6 +33,7 @@ from shoal.model.assignment import AssignedVolumes
 from shoal.model.container import HostConfig, Mount, RestartPolicy
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.replication.history import AssignedHistory
 from shoal.model.replication.records import AssignedReplication, Phase, VolumeRecord
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.stored_causes import ended_with_host
@@ -95,7 +96,8 @@ def assigned(phase: Phase) -> AssignedVolumes:
         copies=(node,),
         current=(node,),
     )
-    return AssignedVolumes(replication=AssignedReplication(records=(record,)))
+    assigned = AssignedReplication(records=(record,), histories=(AssignedHistory(uid="u"),))
+    return AssignedVolumes(replication=assigned)
 
 
 async def test_held_volume_has_no_directory_until_it_is_opened_again(root: Path) -> None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from agent.replication.data_path import CHUNK, MAX_SIZE, DataPathError, Observation, Usage
 from agent.replication.sizes import is_nearly_full, next_sizes, size_for_files
 from shoal.model.errors import ResourceExhausted
+from shoal.model.replication.history import AssignedHistory
 from shoal.model.replication.records import AssignedReplication, Discard, Phase
 from shoal.model.replication.reports import Ask
 from tests.unit.agent.replication.pair import NAME, NEW, SIZE, UID, Pair, until, with_pair
@@ -93,14 +94,17 @@ async def test_discard_deletes_everything_unless_it_is_out_of_date(pair: Pair) -
 async def test_new_volume_waits_for_the_deletion_of_its_namesake(pair: Pair) -> None:
     await pair.create()
     second = replace(NEW, uid="second")
+    assigned = AssignedReplication(
+        records=(second,), histories=(AssignedHistory(uid="second"),)
+    )
 
-    pair.a.agent.assign(AssignedReplication(records=(second,)))
+    pair.a.agent.assign(assigned)
     await asyncio.sleep(60)
     assert "earlier volume" in pair.a.agent.report().copy_of("second").error
     assert pair.a.volumes.is_open
 
     order = Discard(name=NAME, uid=UID, epoch=9)
-    pair.a.agent.assign(AssignedReplication(records=(second,), discards=(order,)))
+    pair.a.agent.assign(replace(assigned, discards=(order,)))
     await until(lambda: pair.a.agent.report().copy_of("second").is_complete)
 
 

@@ -153,7 +153,7 @@ async def test_older_and_missing_records_change_nothing(pair: Pair) -> None:
 
     for records in ((replace(rules.promoted(pair.record, B), epoch=1),), ()):
         for node in pair.nodes.values():
-            node.agent.assign(AssignedReplication(records=records))
+            node.agent.assign(AssignedReplication(records=records, histories=pair.histories))
         await asyncio.sleep(60)
 
     assert pair.a.copy.state == before

@@ -164,16 +164,6 @@ async def test_newer_stale_copy_is_overwritten_only_after_a_persons_choice(pair:
 
 
 @with_pair
-async def test_promotion_by_a_manager_that_stores_no_choice_takes_effect(pair: Pair) -> None:
-    pair.histories = ()
-
-    await promote_older_secondary_unnoticed(pair)
-
-    await pair.grant_join()
-    assert pair.a.files == pair.b.files
-
-
-@with_pair
 async def test_snapshot_taken_with_an_unanswered_mark_gets_later_writes(pair: Pair) -> None:
     async def lose_answer(request):
         await Node.to(pair.a, B, B).confirm(request)

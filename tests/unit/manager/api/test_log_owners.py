@@ -36,7 +36,7 @@ REMOVED = {
 OF_WEB = ["shop_web", "shop_web-canary-ab12", "shop_web-run-cd34"]
 
 
-def agent(directory: Path, *, is_old: bool = False) -> Router:
+def agent(directory: Path) -> Router:
     host = Host(directory)
     for at, (service, owner) in enumerate(REMOVED.items(), 1):
         host.log(f"{service}.1.id", [out(at, service)])
@@ -45,7 +45,7 @@ def agent(directory: Path, *, is_old: bool = False) -> Router:
     async def serve(call: Call) -> web.StreamResponse:
         search = call.json_query("query", LogSearch)
         stream = await call.stream("text/plain")
-        await stream.json(host.page(replace(search, owners=None) if is_old else search, 999))
+        await stream.json(host.page(search, 999))
         return stream.response
 
     router = Router()
@@ -64,8 +64,6 @@ def agent(directory: Path, *, is_old: bool = False) -> Router:
         ("owner", "service=shop_eu_db&service=shop_unlabelled", []),
         ("later owner", "app=shop", []),
         ("later owner", "service=shop_webhook", []),
-        ("owner with an old agent", "app=shop", ["shop_web"]),
-        ("owner with an old agent", "service=shop_eu_db", []),
     ],
 )
 async def test_reader_gets_removed_tasks_of_the_app_alone(
@@ -81,7 +79,7 @@ async def test_reader_gets_removed_tasks_of_the_app_alone(
         monkeypatch.setattr(module, "caller_apps", lambda: ("shop",))
     async with (
         manager_api(tmp_path) as (manager, client),
-        EngineServer(agent(tmp_path / "node", is_old="old" in reader)) as server,
+        EngineServer(agent(tmp_path / "node")) as server,
     ):
         await manager.create(make_service("s" * 25, spec, created_at=created))
         manager.agents.sockets[WORKER] = tmp_path / "w1"
@@ -113,16 +111,15 @@ async def test_frozen_node_holds_up_nothing_once_it_is_down(tmp_path: Path) -> N
     assert "Lines of w1 are missing: the node is down" in asking.result()["Warnings"]
 
 
-@pytest.mark.parametrize("is_old", [False, True])
 async def test_end_of_a_page_does_not_reveal_matches_in_a_foreign_log(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_old: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     spec = replace(make_spec(), name="shop_web", labels={APP_LABEL: "shop"})
     for module in (app_views, log_search, selection):
         monkeypatch.setattr(module, "caller_apps", lambda: ("shop",))
     async with (
         manager_api(tmp_path) as (manager, client),
-        EngineServer(agent(tmp_path / "node", is_old=is_old)) as server,
+        EngineServer(agent(tmp_path / "node")) as server,
     ):
         await manager.create(make_service("s" * 25, spec, created_at=BEGINNING))
         manager.agents.sockets[WORKER] = tmp_path / "w1"

@@ -20,16 +20,13 @@ from tests.unit.manager.api.manager_api import WORKER, manager_api
 
 @pytest.mark.parametrize("route", ["logs", "logs?whole=1", "charts", "charts?minutes=86400"])
 async def test_warnings_name_nodes_whose_data_is_missing(tmp_path: Path, route: str) -> None:
-    async with manager_api(tmp_path) as (manager, client), EngineServer(Router()) as old_agent:
-        manager.agents.sockets[WORKER] = tmp_path / "w1"
-        await old_agent.serve_unix(tmp_path / "w1")
+    async with manager_api(tmp_path) as (_, client):
         m1, _, w1 = sorted((await client.get(f"/shoal/v1/{route}"))["Warnings"])
     assert "of m1 are missing" in m1
-    assert w1.endswith("of w1 are missing: it runs an earlier version of Shoal")
+    assert "of w1 are missing" in w1
 
 
-@pytest.mark.parametrize("is_old", [True, False])
-async def test_whole_logs_of_nodes_are_merged_by_time(tmp_path: Path, is_old: bool) -> None:
+async def test_whole_logs_of_nodes_are_merged_by_time(tmp_path: Path) -> None:
     def agent(times: range) -> Router:
         async def serve(call: Call) -> web.StreamResponse:
             search, stream = (
@@ -37,7 +34,7 @@ async def test_whole_logs_of_nodes_are_merged_by_time(tmp_path: Path, is_old: bo
                 await call.stream("text/plain"),
             )
             left = [time for time in map("1{:03}".format, times) if time > search.after]
-            for start in range(0, 1 if is_old else len(left), 7):
+            for start in range(0, len(left), 7):
                 lines = tuple(
                     LogEntry(time=time, task="a.1.b", host="", stream="", level="", text="")
                     for time in left[start : start + 7]

@@ -11,8 +11,9 @@ from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api import usage
 from shoal.model.api.charts import DISK, ChartQuery, Usage
 from shoal.model.api.routes.shoal_routes import HOST_CHARTS
-from shoal.model.api.routes.usage_routes import HOST_DISK
+from shoal.model.api.routes.usage_routes import HOST_DISK, HOST_LOAD
 from shoal.model.api.usage import Capacity, ContainerFiles, HostDisk, Size, VolumeSize, total_of
+from shoal.model.errors import Unavailable
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, copy_name
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 from tests.unit.manager.api.replicated_cluster import ReplicatedCluster, mount, service
@@ -41,12 +42,15 @@ def test_sum_with_an_unknown_part_is_a_lower_bound_and_never_zero():
 
 
 @pytest.mark.parametrize("report", ["load", "disk"])
-async def test_old_and_unreachable_agents_are_named(tmp_path, report):
-    async with with_worker(tmp_path, {}) as cluster:
+async def test_failing_and_unreachable_agents_are_named(tmp_path, report):
+    def fail(_):
+        raise Unavailable("the disk does not respond")
+
+    async with with_worker(tmp_path, {HOST_DISK: fail, HOST_LOAD: fail}) as cluster:
         found = await cluster.client.get(f"/shoal/v1/usage/{report}")
     reasons = {gap["Node"]: gap["Reason"] for gap in found["Missing"]}
     assert (found["Nodes"], sorted(reasons)) == ([], ["m1", "m2", "w1"])
-    assert reasons["w1"] == "it runs an earlier version of Shoal"
+    assert reasons["w1"] == "the disk does not respond"
 
 
 async def test_only_volumes_that_nothing_needs_get_a_command(tmp_path):
@@ -154,7 +158,7 @@ async def test_large_logs_get_a_setting_and_a_warning(tmp_path):
 
 
 @pytest.mark.parametrize("used", [0, 900])
-async def test_disk_chart_has_a_gap_and_a_warning_for_an_old_agent(tmp_path, used):
+async def test_disk_chart_has_a_gap_for_minutes_without_a_measurement(tmp_path, used):
     def minutes(call):
         is_disk = DISK in call.json_query("query", ChartQuery).services
         return [None, Usage(memory=used if is_disk else 5)]
@@ -163,4 +167,3 @@ async def test_disk_chart_has_a_gap_and_a_warning_for_an_old_agent(tmp_path, use
         found = await cluster.client.get("/shoal/v1/charts?minutes=2")
     assert found["Series"]["memory"] == [None, 5]
     assert found["Series"]["disk"] == [None, used or None]
-    assert any("disk chart lacks w1" in text for text in found["Warnings"]) == (not used)

@@ -21,7 +21,6 @@ from manager.backup.volumes.status import backup_status as volume_status
 from manager.daemon.controller_table import CONTROLLERS
 from manager.store.commit import Commit
 from shoal.cli.backup.volume_status import check_volumes
-from shoal.cli.client.api import UnknownRoute
 from shoal.cli.cluster import take_over
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.file_names import file_name
@@ -223,11 +222,6 @@ async def test_command_warns_of_newer_backups_and_needs_confirmation(apps) -> No
     for _ in range(2):
         assert await take_over.run(cluster, argparse.Namespace(yes=True)) == 0
     assert not cluster.is_paused
-
-
-async def test_older_manager_has_nothing_paused() -> None:
-    client = SimpleNamespace(get=AsyncMock(side_effect=UnknownRoute("page not found")))
-    assert await take_over.describe_paused(client) == []
 
 
 async def test_storage_refuses_writes_until_the_take_over_and_keeps_later_files(

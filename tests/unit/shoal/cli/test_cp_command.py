@@ -52,7 +52,6 @@ class Node:
 
     async def send(self, method, route, body, query):
         self.archive = b"".join([chunk async for chunk in body])
-        return b'{"InPlace": true}'
 
     @asynccontextmanager
     async def stream(self, method, route, query):
@@ -123,16 +122,6 @@ async def test_full_disk_behind_standard_output_is_an_error_message(copy, monkey
         patch.setattr(sys, "stdout", full)
         status, messages = await copy("shop/web:/app", "-")
     assert (status, "No space left" in messages) == (1, True)
-
-
-async def test_copy_warns_of_an_older_node_that_changes_the_owners(copy, monkeypatch):
-    async def send(self, method, route, body, query):
-        return b""
-
-    assert "warning" not in (await copy("logo", "shop/web:/app"))[1]
-    monkeypatch.setattr(Node, "send", send)
-    status, messages = await copy("logo", "shop/web:/app")
-    assert (status, "w1 runs Shoal before 0.6" in messages) == (0, True)
 
 
 @pytest.mark.parametrize("words", [("logo", "shop/web:/app/"), ("shop/web:/app", "out")])

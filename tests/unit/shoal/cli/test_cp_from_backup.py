@@ -12,7 +12,7 @@ from shoal.cli.cp import command
 from shoal.cli.cp.packing import pack
 from shoal.common.engine_http.frames import STDOUT, SYSTEM_ERROR, frame
 from shoal.model.api.backup_files import ORIGIN, BackupOrigin
-from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.volumes.copy_progress import CONTENT_SIZE
 from tests.builders import START
 
@@ -24,12 +24,9 @@ SAVED = BackupOrigin(
 class Manager:
     url = "ssh://m1"
 
-    def __init__(self, archive=b"", release="0.7.0", breaks_at=None, reason=b""):
-        self._archive, self._release, self._breaks_at = archive, release, breaks_at
+    def __init__(self, archive=b"", breaks_at=None, reason=b""):
+        self._archive, self._breaks_at = archive, breaks_at
         self._reason = reason
-
-    async def get(self, route, kind):
-        return SimpleNamespace(release=self._release)
 
     @asynccontextmanager
     async def download(self, route, query):
@@ -87,11 +84,6 @@ async def test_failure_on_the_leader_is_reported_with_its_reason(archive, breaks
     manager = Manager(archive, breaks_at=breaks_at, reason=b"a pack is damaged")
     with pytest.raises(Unavailable, match="incomplete: a pack is damaged"):
         await copy(manager, "shop/v:/note", ".")
-
-
-async def test_older_manager_is_refused():
-    with pytest.raises(FailedPrecondition, match=r"needs Shoal 0\.7: upgrade ssh://m1"):
-        await copy(Manager(release="0.6.0"), "shop/v:/note", ".")
 
 
 @pytest.mark.parametrize("words", [("note", "shop/v:/"), ("-L", "shop/v:/note", ".")])

@@ -3,9 +3,7 @@
 import pytest
 
 from shoal.cli.apps.progress.display import PlainDisplay
-from shoal.cli.client.api import UnknownRoute
 from shoal.cli.cluster import recreation
-from shoal.common.clock import monotonic
 from shoal.model.api.apps.git_sources import SourceStatus
 from shoal.model.api.routes import git_routes, shoal_routes
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus
@@ -75,9 +73,8 @@ class Manager:
         web = RecreatedService(
             name="shop_web",
             app="shop",
-            is_ready=not self._crashes or monotonic() % 6 < 3,
+            is_ready=not self._crashes,
             is_stuck=self._crashes,
-            has_crashed=self._crashes,
         )
         awaited = () if self.is_started else ("shop",)
         return RecreationStatus(
@@ -115,10 +112,9 @@ def test_later_definitions_come_before_any_data_and_are_named(capsys):
     assert "App blog has its newer definition of" in capsys.readouterr().out
 
 
-@pytest.mark.parametrize("refusal", [FailedPrecondition("damaged"), UnknownRoute("no route")])
-def test_app_without_its_newer_definition_is_not_started_and_fails_the_command(refusal, capsys):
+def test_app_without_its_newer_definition_is_not_started_and_fails_the_command(capsys):
     with pytest.raises(FailedPrecondition, match="not all apps run"):
-        recover(manager := Manager(refusal=refusal), takes_over=True)
+        recover(manager := Manager(refusal=FailedPrecondition("damaged")), takes_over=True)
     assert (LostDataRestore, "shop") not in manager.requests
     assert not manager.is_started
     assert not manager.has_taken_over

@@ -2,11 +2,7 @@
 
 import asyncio
 
-import pytest
-
-from manager.backup.volume_restore.room import RestoreRoom
 from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.errors import FailedPrecondition
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 from tests.unit.manager.backup.volume_restore.test_restore_verdict import (
@@ -14,17 +10,6 @@ from tests.unit.manager.backup.volume_restore.test_restore_verdict import (
     postgres,
     task_ids,
 )
-
-
-@simulated
-async def test_node_that_reports_no_room_cannot_delete_first(apps) -> None:
-    await apps.deploy(app_with("files"))
-    await apps.schedule()
-    volumes = (await apps.restore()).volumes
-    room = RestoreRoom(apps.disks, None, None, lambda _: "")
-    assert await room.check(volumes) == []
-    with pytest.raises(FailedPrecondition, match=r"needs Shoal 0\.7: upgrade node"):
-        await room.check(volumes, deletes_first=True)
 
 
 async def fits(*_) -> list[str]:

@@ -153,7 +153,7 @@ async def _import(client: Client) -> None:
 
 
 def _recreation(*, is_ready: bool = False, **awaited: tuple[str, ...]) -> RecreationStatus:
-    web = RecreatedService(name="shop_web", app="shop", is_ready=is_ready, is_stuck=True)
+    web = RecreatedService(name="shop_web", app="shop", is_ready=is_ready)
     return RecreationStatus(cluster_id="c", backup_taken_at=START, services=(web,), **awaited)
 
 

@@ -54,7 +54,6 @@ TRANSFERS = {
     api.VOLUME_BACKUP,
     api.VOLUME_RESTORE,
     api.VOLUME_USE,
-    api.HOLD_COPY,
     api.VOLUME_MOVE_PASS,
 }
 """A node carries these out, and none is repeated: the command fails, and ends its hold."""

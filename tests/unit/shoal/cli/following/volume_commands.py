@@ -22,7 +22,7 @@ from shoal.model.api.volume_transfer import (
     VolumeUse,
 )
 from shoal.model.services.dockerenv import with_users
-from tests.unit.shoal.cli.following.scripted_manager import UNKNOWN_ROUTE, Lines
+from tests.unit.shoal.cli.following.scripted_manager import Lines
 from tests.unit.shoal.cli.following.waiting_commands import M1, ROLLOUT, W1, Row
 
 
@@ -43,7 +43,7 @@ def held(node: str) -> dict[Route, object]:
         api.HOLD_CREATE: hold,
         api.VOLUME_MOVE_PASS: Lines([MoveEvent(), MoveEvent(is_done=True, token="t")]),
         api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
-        **dict.fromkeys((api.HOLD_COPY, api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
+        **dict.fromkeys((api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
         **dict.fromkeys((api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_USE), "done"),
     }
 
@@ -66,12 +66,6 @@ def _replicated(command: str, route: Route, says: str) -> Row:
 MOVE = held("w1") | {docker.NODE_INSPECT: (M1, W1)}
 VOLUMES = [
     Row("volume move data --node m1 --to w1 --keep", api.HOLD_CREATE, MOVE, "Moved data"),
-    Row(
-        "volume move data --keep --node m1 --to w1",
-        api.HOLD_CREATE,
-        MOVE | {api.VOLUME_MOVE_PASS: UNKNOWN_ROUTE},
-        "the manager runs a release before 0.7",
-    ),
     Row("volume use data --node w1", api.HOLD_CREATE, held("w1"), "Services now use"),
     Row("volume backup data data.backup --stop", api.HOLD_CREATE, held("w1")),
     Row("volume restore data saved.backup", api.HOLD_CREATE, held("w1"), "Restored volume"),

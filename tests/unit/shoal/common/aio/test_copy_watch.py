@@ -59,14 +59,13 @@ async def test_idle_time_of_a_marked_phase_does_not_end_the_copy(phase):
 
 
 @pytest.mark.looptime
-async def test_heartbeats_count_only_if_the_node_is_too_old_to_report_progress():
+async def test_heartbeats_count_only_while_they_report_activity():
     async def follow(report):
         async with watched_copy():
             for second in range(0, HOUR, 5):
                 follow_progress(report(second))
                 await asyncio.sleep(5)
 
-    await follow(lambda _: None)
     await follow(lambda _: CopyProgress())
     with pytest.raises(CopyStalled):
         await follow(lambda second: CopyProgress(done=5, idle_seconds=second))
