@@ -47,7 +47,7 @@ _WITHOUT_MANAGER = (
 class Status(FullJSON, frozen=True, kw_only=True):
     """The output of `--json`. Without a quorum, `apps` is empty.
 
-    `node_dependencies` is None without a quorum, and if the manager is too old to know them.
+    `node_dependencies` is None without a quorum.
     """
 
     down: bool

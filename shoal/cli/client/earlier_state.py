@@ -4,7 +4,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.host_info import SwarmState
 from shoal.model.api.problems import EARLIER_STATE, Problem
 from shoal.model.api.routes.shoal_routes import PROBLEMS
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import FailedPrecondition
 from shoal.model.stored_causes import Why, parse_cause
 
 
@@ -16,8 +16,5 @@ def check_not_refused(state: SwarmState) -> None:
 
 async def earlier_state_problem(manager: Client) -> Problem | None:
     """Return the problem that a manager refuses nodes for their newer state, if it does."""
-    try:
-        problems = await manager.get(PROBLEMS.path(), list[Problem])
-    except NotFound:  # a manager that is too old to list problems
-        return None
+    problems = await manager.get(PROBLEMS.path(), list[Problem])
     return next((problem for problem in problems if problem.id == EARLIER_STATE), None)

@@ -10,7 +10,7 @@ import tarfile
 import threading
 import tracemalloc
 from collections.abc import Callable, Iterator
-from contextlib import aclosing, contextmanager
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -25,10 +25,7 @@ from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
-from shoal.cli.client.api import Client
 from shoal.cli.compose.relative_binds import hidden_paths
-from shoal.common.engine_http.router import Router
-from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.files.project_binds import (
     CONTAINER_USER,
@@ -420,23 +417,6 @@ async def test_file_keeps_its_known_digest_when_git_begins_to_track_it(tmp_path:
     assert (await read()).tracked.digest in known
     await asyncio.to_thread(write_files, tmp_path, {"Caddyfile": "other"})
     assert (await read()).tracked.digest not in known
-
-
-async def test_older_manager_takes_only_binds_that_become_configs(tmp_path: Path) -> None:
-    text = "services: {web: {image: a, volumes: ['./conf:/conf%s']}}"
-    path = tmp_path / "s"
-    async with EngineServer(Router()) as server, aclosing(Client("old", str(path))) as client:
-        await server.serve_unix(path)
-
-        async def read(mode: str) -> object:
-            files = {"compose.yaml": text % mode, "conf": "1"}
-            project = await asyncio.to_thread(project_of, tmp_path, files)
-            request = DeployRequest(document=project.document)
-            return await BindFiles(client, project, PlainDisplay()).read(request)
-
-        assert await read(":ro") == {}
-        with pytest.raises(FailedPrecondition, match=r"older Shoal.* \./conf .*upgrade all"):
-            await read("")
 
 
 @pytest.mark.root

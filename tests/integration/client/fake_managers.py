@@ -30,6 +30,7 @@ class FakeCluster:
             self.labels = (await request.json())["Labels"]
             return web.Response()
         spec = {"Labels": self.labels}
+        managers = {name: ip for name, (role, ip) in self.nodes.items() if role == "manager"}
         swarm = {
             "NodeID": node,
             "ControlAvailable": True,
@@ -37,9 +38,9 @@ class FakeCluster:
             "Nodes": len(self.nodes),
             "RemoteManagers": [
                 {"NodeID": name, "Addr": f"{address}:2377"}
-                for name, (role, address) in self.nodes.items()
-                if role == "manager"
+                for name, address in managers.items()
             ],
+            "ManagerContacts": managers,
             "Cluster": {"ID": self.id, "Recreation": self.recreation, "Spec": spec},
         }
         answers = {

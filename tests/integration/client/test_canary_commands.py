@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from shoal.cli.__main__ import build_parser, main
 from shoal.cli.apps import ps
 from shoal.cli.apps.canary.decision import aborted, decide
-from shoal.cli.apps.deploy import command as deploy
 from shoal.cli.apps.last_rollout import print_last_rollout
 from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.apps.report import report
@@ -24,9 +23,8 @@ from shoal.model.api.apps.deploys import (
     Verdict,
 )
 from shoal.model.api.apps.rollouts import RolloutStatus, RolloutStep
-from shoal.model.api.routes.shoal_routes import APP_DEPLOY, CANARY_ABORT, CANARY_PROMOTE
+from shoal.model.api.routes.shoal_routes import APP_DEPLOY, CANARY_ABORT
 from shoal.model.canary.records import RequestCounts
-from shoal.model.errors import FailedPrecondition
 from tests.integration.client import test_rollout
 from tests.integration.client.test_rollout import answer
 
@@ -92,32 +90,6 @@ def test_flags_become_canary_options(line, options):
 def test_watch_mode_cannot_hold(capsys):
     assert main(["deploy", "--watch", "--preview"]) == 2
     assert "--watch cannot be combined" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    ("flags", "key", "feature"),
-    [
-        ("--canary 5", "", "--canary"),
-        ("--preview", "", "--preview"),
-        ("", "x-shoal-release: {share: 5}", "x-shoal-release"),
-        ("", "x-shoal-scale: {max: 2}", "x-shoal-scale"),
-    ],
-)
-async def test_deploy_tells_to_upgrade_an_older_manager(
-    client, tmp_path, monkeypatch, flags, key, feature
-):
-    (tmp_path / "compose.yaml").write_text(f"services:\n  web:\n    image: web\n    {key}\n")
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(
-        deploy, "run_with_client", lambda arguments, verb: verb(client, arguments)
-    )
-    with pytest.raises(FailedPrecondition, match=f"^{feature} needs Shoal 0.3.*upgrade it"):
-        await (arguments := parse(f"deploy --name shop {flags}")).action(arguments)
-
-
-async def test_promote_tells_to_upgrade_an_older_manager(client):
-    with pytest.raises(FailedPrecondition, match=r"^shoal promote needs Shoal 0\.3"):
-        await decide(CANARY_PROMOTE, client, parse("promote shop"))
 
 
 @pytest.mark.parametrize(
@@ -248,7 +220,7 @@ async def test_failure_of_an_unwatched_rollout_is_shown(client, router, capsys):
     answer(
         router, "GET", f"{SHOP}/rollout", rollout, rollout, replace(rollout, state="succeeded")
     )
-    for app, service in (("shop", ""), ("shop", "db"), ("shop", ""), ("on-older-manager", "")):
+    for app, service in (("shop", ""), ("shop", "db"), ("shop", "")):
         await print_last_rollout(client, app, service)
     (line,) = capsys.readouterr().out.splitlines()
     assert line.startswith("The deploy of version 7 failed ")

@@ -85,6 +85,16 @@ def test_deleted_task_of_a_job_is_printed_with_the_name_that_it_had(capfd):
     assert "nightly.m1 | deleted\n" in capfd.readouterr().out
 
 
+@pytest.mark.usefixtures("job")
+def test_deleted_task_of_a_job_has_its_printed_name_in_arguments_and_json(capfd):
+    assert main(["logs", "--all", "--json", "shop/nightly.m1"]) == 0
+    lines = map(json.loads, capfd.readouterr().out.splitlines())
+    assert {line["Text"]: line["Replica"] for line in lines} == {
+        "deleted": "nightly.m1",
+        "first": "nightly.m1",
+    }
+
+
 def source_with_failure(app, branch, minutes):
     failed = BranchStatus(
         branch=branch,
@@ -100,6 +110,7 @@ def source_with_failure(app, branch, minutes):
 @pytest.mark.parametrize(("minutes", "is_named"), [(1, True), (-1, False)])
 def test_history_names_a_failed_commit_that_has_no_version(answer, capfd, minutes, is_named):
     entry = HistoryEntry(version=1, created_at=START, source="shoal deploy", state="deployed")
+    answer({f"{SHOP}/jobs": []})
     answer({f"{SHOP}/history": [entry], **source_with_failure("shop", "main", minutes)})
     assert main(["history", "shop"]) == 0
     printed = capfd.readouterr()

@@ -15,6 +15,8 @@ from shoal.cli.client.saved_clusters import (
     clusters_file,
     edit_clusters,
 )
+from shoal.model.api.routes.git_routes import SOURCE_LIST
+from shoal.model.api.routes.shoal_routes import FLOATING_IP_STATUS
 from shoal.model.errors import FailedPrecondition, Unavailable
 from tests.integration.client.fake_managers import FakeCluster
 
@@ -270,6 +272,8 @@ async def test_restore_saves_the_host_and_lists_what_still_points_to_old_ones(
     host = {"Name": "new", "Address": "", "State": "starting"}
     answers = {
         "/shoal/v1/access/tokens": [token],
+        FLOATING_IP_STATUS.path(): {},
+        SOURCE_LIST.path(): [],
         "/shoal/v1/ingress": {
             "On": True,
             "Hosts": [

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing
+from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
@@ -26,13 +27,13 @@ from shoal.model.api.apps.deploys import (
     DeployRequest,
     HistoryEntry,
     ServiceFailure,
+    ServiceStatus,
     Verdict,
 )
 from shoal.model.api.apps.lifecycle import ScaleRequest
-from shoal.model.api.routes.history_routes import APP_HISTORY
-from shoal.model.api.routes.shoal_routes import APP_SCALE
+from shoal.model.api.routes.shoal_routes import APP_SCALE, INGRESS_ENABLE
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
-from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import FailedPrecondition, InvalidArgument, PermissionDenied
 from shoal.model.git.jobs import DeployCommit
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
@@ -78,10 +79,8 @@ async def test_deploy_survives_lost_manager_connection(client: Client, router: R
         DeployEvent(),
         DeployEvent(verdict=verdict),
     )
-    answer(router, "GET", "/shoal/v1/apps/shop", Unavailable("no leader"), status)
-    assert await RolloutClient(client, "shop").run(
-        DeployRequest(document={}), PlainDisplay()
-    ) == replace(verdict, is_verified=True)
+    rollout = RolloutClient(client, "shop")
+    assert await rollout.run(DeployRequest(document={}), PlainDisplay()) == verdict
 
 
 async def test_verified_verdict_needs_no_more_requests(client: Client, router: Router) -> None:
@@ -89,7 +88,25 @@ async def test_verified_verdict_needs_no_more_requests(client: Client, router: R
     verdict = Verdict(succeeded=True, changed=True, summary="", status=status, is_verified=True)
     answer(router, "POST", "/shoal/v1/apps/shop/deploy", DeployEvent(verdict=verdict))
     rollout = RolloutClient(client, "shop")
-    assert await rollout.run(DeployRequest(document={}), PlainDisplay()) == verdict
+    request = DeployRequest(document={})
+    assert await rollout.run(request, PlainDisplay(), email="ops@a.test") == verdict
+
+
+async def test_email_that_the_rollout_has_not_used_is_not_ignored(
+    client: Client, router: Router
+) -> None:
+    """A deployer's rollout uses no email."""
+    web_status = ServiceStatus(name="web", id="s", image="web", state="running")
+    status = AppStatus(name="shop", services=(web_status,))
+    verdict = Verdict(succeeded=True, changed=True, summary="", status=status)
+    spec = ServiceSpec(name="shop_web", labels={DOMAIN_LABEL: "a.test"})
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", DeployEvent(verdict=verdict))
+    answer(router, "GET", "/services/s", {"Spec": spec})
+    answer(router, "GET", "/shoal/v1/ingress", IngressStatus(on=True))
+    answer(router, "POST", INGRESS_ENABLE.path(), PermissionDenied("that needs the role admin"))
+    rollout = RolloutClient(client, "shop")
+    with pytest.raises(PermissionDenied, match="needs the role admin"):
+        await rollout.run(DeployRequest(document={}), PlainDisplay(), email="ops@a.test")
 
 
 async def test_each_validation_error_is_on_its_own_line(client: Client, router: Router) -> None:
@@ -151,31 +168,20 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return lines
 
 
-def risky(risk_id: str = "") -> DeployEvent:
+def risky(risk_id: str) -> DeployEvent:
     risk = RiskyChange(kind="volume-shared", service="web", message="(hidden)", id=risk_id)
     return DeployEvent(unconfirmed=(risk,))
 
 
-@pytest.mark.parametrize(("risk_id", "sent"), [("1f", "1f"), ("", "(hidden)")])
-async def test_risk_is_confirmed_by_id_or_for_older_manager_by_text(
-    client: Client, router: Router, asked: list[str], risk_id: str, sent: str
+async def test_risk_is_confirmed_by_its_id(
+    client: Client, router: Router, asked: list[str]
 ) -> None:
     verdict = Verdict(succeeded=True, changed=True, summary="", status=AppStatus(name="shop"))
     done = DeployEvent(verdict=replace(verdict, is_verified=True))
-    answer(router, "POST", "/shoal/v1/apps/shop/deploy", risky(risk_id), done)
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", risky("1f"), done)
     rollout = RolloutClient(client, "shop")
     assert (await rollout.run(DeployRequest(document={}), PlainDisplay())).succeeded
-    assert (rollout.confirmed, asked) == ((sent,), ["warning: (hidden)"])
-
-
-async def test_confirmation_that_the_manager_does_not_recognize_is_sent_once(
-    client: Client, router: Router, asked: list[str]
-) -> None:
-    answer(router, "POST", "/shoal/v1/apps/shop/deploy", risky(), risky())
-    rollout = RolloutClient(client, "shop")
-    with pytest.raises(FailedPrecondition, match=r"nothing was changed.*Add --yes"):
-        await rollout.run(DeployRequest(document={}), PlainDisplay())
-    assert (len(asked), rollout.has_begun) == (1, False)
+    assert (rollout.confirmed, asked) == (("1f",), ["warning: (hidden)"])
 
 
 async def test_git_job_accepts_only_the_risk_whose_id_is_confirmed(client: Client) -> None:
@@ -240,12 +246,12 @@ async def test_scale_warns_before_it_is_carried_out(
             [{"state": "deployed"}, {"failed": True}],
             "; run `shoal rollback shop 1` to roll back",
         ),
-        ([{}, {}], "; run `shoal rollback shop 2` to roll back"),
+        ([{"state": "deployed"}] * 2, "; run `shoal rollback shop 2` to roll back"),
         ([{"state": "superseded"}, {"state": "deployed", "release": 2}], ""),
     ],
 )
 async def test_app_that_does_not_respond_gets_a_rollback_with_its_version(
-    monkeypatch: pytest.MonkeyPatch, client: Client, router: Router, earlier: list, advice: str
+    monkeypatch: pytest.MonkeyPatch, earlier: list, advice: str
 ) -> None:
     """A rollback without a version goes further back each time."""
     status = AppStatus(name="shop", version=3)
@@ -255,12 +261,9 @@ async def test_app_that_does_not_respond_gets_a_rollback_with_its_version(
     ]
     failure = ServiceFailure(service="web", message="no response")
     monkeypatch.setattr(verification, "unanswered_services", AsyncMock(return_value=(failure,)))
-    monkeypatch.setattr(RemoteCluster, "app_status", AsyncMock(return_value=status))
-
-    async def send_history(call: Call) -> web.StreamResponse:
-        return call.json(history)
-
-    router.add("GET", APP_HISTORY.path(app="shop"), send_history)
+    cluster = SimpleNamespace(
+        app_status=AsyncMock(return_value=status), history=AsyncMock(return_value=history)
+    )
     verdict = Verdict(succeeded=True, changed=False, summary="", status=status)
-    checked = await verification.verify(RemoteCluster(client), verdict, PlainDisplay(), 0, ())
+    checked = await verification.verify(cluster, verdict, PlainDisplay(), 0, ())
     assert checked.summary == f"shop does not respond, and was not rolled back{advice}"

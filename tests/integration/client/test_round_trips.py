@@ -18,6 +18,8 @@ from shoal.model.api.apps.deploys import (
     ServiceStatus,
     Verdict,
 )
+from shoal.model.api.apps.rollouts import RolloutStatus
+from shoal.model.api.apps.settings import SettingsList
 from tests.integration.client.fake_managers import FakeCluster
 
 SHOP = "/shoal/v1/apps/shop"
@@ -36,7 +38,11 @@ ANSWERS = {
     "/services": [{"ID": service.id, "Spec": {}} for service in SERVICES],
     "/tasks": [],
     SHOP: STATUS,
+    "/shoal/v1/node-dependencies": [],
     f"{SHOP}/history": [],
+    f"{SHOP}/other-folders": [],
+    f"{SHOP}/rollout": RolloutStatus(),
+    f"{SHOP}/settings/values": SettingsList(),
     f"{SHOP}/plan": Plan(),
     f"{SHOP}/deploy": DeployEvent(verdict=DEPLOYED),
     f"{SHOP}/stop": DeployEvent(verdict=DEPLOYED),

@@ -126,7 +126,6 @@ def test_start_order_of_a_migration_is_named() -> None:
     waits = {"shop": {"shop_web": {"shop_db": "service_healthy"}}}
     _, said = exported(template={"RestartPolicy": {"Condition": "none"}}, depends_on=waits)
     assert "at the same time as shop_db, and it gets only one attempt" in said
-    assert "any depends_on is left out" in exported(depends_on={"shop": None})[1]
     assert exported(depends_on={"shop": {}})[1] == ""
 
 

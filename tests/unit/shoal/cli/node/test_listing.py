@@ -69,7 +69,7 @@ def test_large_mesh_has_one_summary_line_for_each_node(
     assert capsys.readouterr().out.count("direct") == 1225
 
 
-async def read_from_manager_without_mesh_routes(lines: Sequence[StateChange]) -> NodeOverview:
+async def read_as_limited_user(lines: Sequence[StateChange]) -> NodeOverview:
     async def state(request: web.Request) -> web.StreamResponse:
         response = web.StreamResponse()
         await response.prepare(request)
@@ -78,8 +78,12 @@ async def read_from_manager_without_mesh_routes(lines: Sequence[StateChange]) ->
         await done.wait()
         return response
 
+    async def refuse(_: web.Request) -> web.Response:
+        return web.json_response({"message": "you are limited to shop"}, status=403)
+
     done, app = asyncio.Event(), web.Application()
     app.router.add_get("/shoal/v1/state", state)
+    app.router.add_get("/shoal/v1/mesh", refuse)
     runner = web.AppRunner(app)
     await runner.setup()
     with socket_directory() as directory:
@@ -92,7 +96,7 @@ async def read_from_manager_without_mesh_routes(lines: Sequence[StateChange]) ->
             await runner.cleanup()
 
 
-async def test_old_manager_lists_nodes_once_they_have_reported_their_versions(
+async def test_nodes_are_listed_once_they_have_reported_their_versions(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     first = (node("b", release=""), node("a"), node("off", release="", state="down"))
@@ -100,7 +104,7 @@ async def test_old_manager_lists_nodes_once_they_have_reported_their_versions(
         StateChange(reset=True, cluster=CLUSTER, nodes=first),
         StateChange(nodes=(node("b", release="0.2.0"),)),
     ]
-    print_overview(await read_from_manager_without_mesh_routes(lines))
+    print_overview(await read_as_limited_user(lines))
     assert capsys.readouterr().out.splitlines() == [
         "NODE  ROLE    STATE  AVAILABILITY  VERSION  IP ADDRESS",
         "a     leader  ready  active        0.3.0    192.0.2.1",
@@ -114,4 +118,4 @@ async def test_node_that_never_reports_a_version_is_listed_without_one(
 ) -> None:
     monkeypatch.setattr("shoal.cli.cluster.node_listing._VERSION_SECONDS", 0.05)
     line = StateChange(reset=True, cluster=CLUSTER, nodes=(node("a", release=""),))
-    assert (await read_from_manager_without_mesh_routes([line])).nodes == line.nodes
+    assert (await read_as_limited_user([line])).nodes == line.nodes
