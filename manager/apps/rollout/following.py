@@ -90,7 +90,7 @@ class Follower:
         records: stores the notices that are printed only once. Only the follower of the request
             that began the rollout has it, and prints those.
         email: the request's address for certificates. If the rollout has not used it, as for a
-            deployer, the verdict leaves the check to the client.
+            deployer, the verdict leaves the address to the client.
     """
 
     def __init__(

@@ -4,12 +4,10 @@ from shoal.cli.apps.targets import service_spec
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.model.api.apps.deploys import ServiceStatus
-from shoal.model.api.apps.probes import Probe
 from shoal.model.api.routes.shoal_routes import (
     CERTIFICATE_LIST,
     INGRESS_ENABLE,
     INGRESS_STATUS,
-    SERVICE_PROBE,
 )
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus
@@ -25,9 +23,6 @@ class RemoteCluster:
 
     async def service_spec(self, service: ServiceStatus) -> ServiceSpec:
         return await service_spec(self._client, service)
-
-    async def probe(self, service: ServiceStatus) -> list[Probe]:
-        return await self._client.call("POST", SERVICE_PROBE.path(id=service.id), list[Probe])
 
     async def ingress(self) -> IngressStatus:
         return await self.follower.ask(self._client.get, INGRESS_STATUS.path(), IngressStatus)

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
-from shoal.common.deploy_checks.interfaces import Cluster, Display
+from shoal.common.deploy_checks.interfaces import Display, ProbedCluster
 from shoal.model.api.apps.deploys import Progress, ServiceStatus
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.formats.wording import counted
@@ -30,7 +30,7 @@ class Expected(NamedTuple):
 
 
 async def await_answer(
-    cluster: Cluster,
+    cluster: ProbedCluster,
     service: ServiceStatus,
     seconds: float,
     display: Display,

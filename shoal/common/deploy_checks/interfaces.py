@@ -14,8 +14,6 @@ class Cluster(Protocol):
 
     async def service_spec(self, service: ServiceStatus) -> ServiceSpec: ...
 
-    async def probe(self, service: ServiceStatus) -> list[Probe]: ...
-
     async def ingress(self) -> IngressStatus: ...
 
     async def turn_on_ingress(self, spec: IngressSpec) -> IngressStatus: ...
@@ -23,7 +21,13 @@ class Cluster(Protocol):
     async def certificates(self) -> list[CertificateStatus]: ...
 
 
-class AppCluster(Cluster, Protocol):
+class ProbedCluster(Cluster, Protocol):
+    """Adds the probes of services, which only a manager makes."""
+
+    async def probe(self, service: ServiceStatus) -> list[Probe]: ...
+
+
+class AppCluster(ProbedCluster, Protocol):
     """Adds the calls that correct the verdict of a rollout which has made no check."""
 
     async def app_status(self, app: str) -> AppStatus: ...

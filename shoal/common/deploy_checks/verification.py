@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, Expected, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
-from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
+from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display, ProbedCluster
 from shoal.model.api.apps.deploys import HistoryEntry, ServiceFailure, ServiceStatus, Verdict
 from shoal.model.apps.versions import VersionState
 from shoal.model.ingress.routes import certificate_names
@@ -75,7 +75,7 @@ def unchecked_summary(app: str, obstacle: str) -> str:
 
 
 async def unanswered_services(
-    cluster: Cluster,
+    cluster: ProbedCluster,
     services: Collection[ServiceStatus],
     display: Display,
     timeout: int,
@@ -114,7 +114,7 @@ async def prepare_routing(
 
 
 async def await_answers(
-    cluster: Cluster,
+    cluster: ProbedCluster,
     services: Collection[ServiceStatus],
     display: Display,
     timeout: int,

@@ -37,8 +37,7 @@ class FakeCluster:
             "Error": self.error,
             "Nodes": len(self.nodes),
             "RemoteManagers": [
-                {"NodeID": name, "Addr": f"{address}:2377"}
-                for name, address in managers.items()
+                {"NodeID": name, "Addr": f"{ip}:2377"} for name, ip in managers.items()
             ],
             "ManagerContacts": managers,
             "Cluster": {"ID": self.id, "Recreation": self.recreation, "Spec": spec},

@@ -371,7 +371,7 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
         canaries: those of this deploy, with their results or preview URLs.
         is_held: the deploy has succeeded so far, and waits for a promotion or an abort.
         enabled_ingress: the rollout has turned the ingress on; Traefik may still be starting.
-        is_verified: it includes whether the app responds; if not, the client may check that.
+        is_verified: it includes whether the app responds, with the request's `email` applied.
     """
 
     succeeded: bool
