@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from shoal.cli.audit.command import _bound as audit_bound
 from shoal.cli.times import bound_for_query, parse_bound, parse_time
 from shoal.model.errors import InvalidArgument
 
@@ -96,3 +97,9 @@ def test_time_before_clocks_went_back_is_not_moved_to_now():
     now = datetime.fromisoformat("2027-10-31T01:10Z")  # the second 02:10 in Berlin
     found = parse_time("02:30:00 Europe/Berlin", now)
     assert found.isoformat(timespec="seconds") == "2027-10-31T02:30:00+02:00"
+
+
+def test_audit_reads_a_date_without_dashes_as_local_time() -> None:
+    local = audit_bound("20260301T1200", "--since")
+    assert local == audit_bound("2026-03-01 12:00", "--since")
+    assert local == audit_bound("20260301T1100Z", "--since")
