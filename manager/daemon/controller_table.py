@@ -32,6 +32,7 @@ from manager.nodes.membership.node_copies import NodeCopies
 from manager.nodes.membership.own_certificates import OwnCertificates
 from manager.nodes.membership.restart_grace import RestartGrace, needs_probe
 from manager.nodes.membership.restart_records import RestartRecords, affects_restarts
+from manager.nodes.membership.upgrade import stored_promotions
 from manager.nodes.membership.upgrade.restart_lock import RebootTurn
 from manager.nodes.membership.upgrade.snapshot_interval import SnapshotInterval
 from manager.nodes.membership.upgrade.store_format import follow_format
@@ -456,6 +457,12 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.HOST,
         lambda m, _: SnapshotInterval(m.memory, m.kv, m.host.member).reconcile,
         woken_by=(Cluster,),
+    ),
+    Controller(
+        "stored promotions",
+        Scope.HOST,
+        lambda m, _: partial(stored_promotions.store_promotions, m.kv),
+        start_after=stored_promotions.START_SECONDS,
     ),
     Controller(
         "cluster format",
