@@ -10,7 +10,7 @@ from yarl import URL
 from agent.plugins.client import Plugin, TlsFiles
 from shoal.common.engine_http import body
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.nodes.plugins import is_plugin_name
 
 DOCKER_FIFOS = Path("/run/docker/logging")
@@ -83,7 +83,7 @@ def _read(file: Path) -> _Spec:
         return _Spec(f"unix://{file}")
     if file.stat().st_size > _MAX_FILE_BYTES:
         raise InvalidArgument("it is larger than 64 KiB")
-    text = decode_text(file.read_bytes(), "it")
+    text = decode_file(file.read_bytes(), "it")
     return body.decode(text.encode(), _Spec) if file.suffix == ".json" else _Spec(text)
 
 

@@ -10,7 +10,7 @@ import tty
 from collections.abc import Callable
 
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 _MAX_BYTES = 1 << 16
 _END_OF_INPUT = b"\x04"
@@ -21,7 +21,7 @@ _SECONDS_AFTER_COMPLETE, _SECONDS_FOR_MORE_LINES = 0.2, 2.0
 def read_secret(what: str, *, confirm: bool = False, multiline: bool = False) -> str:
     """Prompt on the terminal, or read stdin if it is not a terminal. Skip blank lines."""
     if not sys.stdin.isatty():
-        secret = decode_text(sys.stdin.buffer.read(_MAX_BYTES), f"the {what}").rstrip("\r\n")
+        secret = decode_file(sys.stdin.buffer.read(_MAX_BYTES), f"the {what}").rstrip("\r\n")
         secret = "\n".join(filter(str.strip, re.split(r"[\r\n]", secret))) or secret
     else:
         try:
@@ -50,7 +50,7 @@ def read_pasted_secret(what: str, is_complete: Callable[[str], bool]) -> str:
     if sys.stdin is None:
         return ""
     if not sys.stdin.isatty():
-        return decode_text(sys.stdin.buffer.read(_MAX_BYTES), f"the {what}")
+        return decode_file(sys.stdin.buffer.read(_MAX_BYTES), f"the {what}")
     terminal = sys.stdin.fileno()
     settings = termios.tcgetattr(terminal)
     try:

@@ -20,7 +20,7 @@ from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats import dockerignore
-from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
+from shoal.model.formats.utf8 import decode_file
 
 _UNPACKER = Path(copy_program.__file__)
 _MAX_SIZE = 64 << 30
@@ -116,12 +116,12 @@ async def fetch(url: str, directory: Path, dockerfile: str) -> Context:
     async with http_sources.http_get(url) as response:
         body = http_sources.body_chunks(response)
         head = await anext(body, b"")
-        if head.startswith(_COMPRESSED) or (b"\0" in head and not has_byte_order_mark(head)):
+        if head.startswith(_COMPRESSED) or b"\0" in head:
             return await receive(_prepend(head, body), directory, dockerfile)
         text = head + b"".join([chunk async for chunk in body])
     if len(text) > _MAX_TEXT_SIZE:
         raise InvalidArgument(f"the Dockerfile at {url} is larger than {_MAX_TEXT_SIZE} bytes")
-    return Context(dockerfile=decode_text(text, url, replace=True))
+    return Context(dockerfile=decode_file(text, url, errors="replace"))
 
 
 async def _prepend(head: bytes, rest: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
@@ -215,7 +215,7 @@ def read_text(root: Path, name: str) -> str | None:
         data = content.read(_MAX_TEXT_SIZE + 1)
     if len(data) > _MAX_TEXT_SIZE:
         raise InvalidArgument(f"{name} is larger than {_MAX_TEXT_SIZE} bytes")
-    return decode_text(data, name, replace=True)
+    return decode_file(data, name, errors="replace")
 
 
 def _remove(root: Path, name: str) -> None:

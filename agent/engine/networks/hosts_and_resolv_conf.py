@@ -17,7 +17,6 @@ from agent.engine.records import Record
 from agent.network.desired_state import Endpoint
 from agent.network.sysctls import has_ipv6
 from shoal.model.container import HostConfig
-from shoal.model.formats.text_encoding import decode_text
 
 _RESOLV_CONF = Path("/etc/resolv.conf")
 _SYSTEMD_RESOLVED = Path("/run/systemd/resolve/resolv.conf")
@@ -87,7 +86,7 @@ def _texts(
 
 def _read(file: Path) -> str:
     """Return the text of a host file, or "". Invalid UTF-8 is replaced."""
-    return decode_text(file.read_bytes(), str(file), replace=True) if file.exists() else ""
+    return file.read_text("utf-8-sig", "replace") if file.exists() else ""
 
 
 def _hosts(record: Record, endpoint: Endpoint | None, linked: LinkedHosts) -> str:

@@ -17,7 +17,7 @@ from agent.images.trust.signatures import OPENPGP, Signature
 from shoal.common.outbound import http_client
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.formats.image_reference import Reference
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 _DEFAULT_BASE = "file:///var/lib/containers/sigstore"
 _MAX_SIGNATURES = 100
@@ -82,7 +82,7 @@ def find_base(directory: Path, reference: Reference) -> str:
 
 def _parse(file: Path) -> _File:
     try:
-        text = decode_text(file.read_bytes(), str(file))
+        text = decode_file(file.read_bytes(), str(file))
         return msgspec.yaml.decode(text, type=_File | None) or _File()
     except OSError as error:
         raise InvalidArgument(f"{file} cannot be read: {error.strerror}") from error

@@ -15,7 +15,8 @@ import msgspec
 from agent.images.trust.identity import Identity, MatchRepoDigestOrExact
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import Reference
-from shoal.model.formats.text_encoding import decode_text, no_break_space_hint
+from shoal.model.formats.utf8 import decode_file
+from shoal.model.formats.wording import no_break_space_hint
 
 _TRANSPORT = "docker"
 _COMMENTS = ("//", "/*", "#")
@@ -104,7 +105,7 @@ class Rule(msgspec.Struct, frozen=True, kw_only=True):
 
 def parse_policy(content: bytes, name: str) -> Policy:
     """Parse a policy, or raise InvalidArgument with the file's `name` and the location."""
-    text = decode_text(content, name)
+    text = decode_file(content, name)
     try:
         policy = msgspec.convert(
             json.loads(text, object_pairs_hook=_without_repetition), Policy

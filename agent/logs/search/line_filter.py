@@ -177,7 +177,7 @@ class TaskFilter:
 
 
 def _text(line: LogLine) -> str:
-    text = line.data.decode(errors="replace").rstrip("\r\n").removeprefix("\ufeff")
+    text = line.data.decode("utf-8-sig", "replace").rstrip("\r\n")
     return TERMINAL_CODE.sub("", text) if "\x1b" in text else text
 
 

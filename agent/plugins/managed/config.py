@@ -9,7 +9,7 @@ from agent.images.image import RootFS
 from agent.plugins.kinds import check_supported
 from shoal.common.engine_http import body
 from shoal.model.errors import InvalidArgument, Unimplemented
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.nodes.plugins import Privilege
 from shoal.model.validate.container_settings import check_capabilities
 from shoal.model.validate.spec_errors import ENGINE_WORDING
@@ -96,7 +96,7 @@ class PluginConfig(Struct, frozen=True, kw_only=True, rename="pascal"):
 def parse_config(plugin: str, content: bytes) -> PluginConfig:
     """Parse a configuration, and refuse one that this host could not run."""
     try:
-        config = body.decode(decode_text(content, "it").encode(), PluginConfig)
+        config = body.decode(decode_file(content, "it").encode(), PluginConfig)
         check_supported(plugin, config.kinds)
         _check(config)
     except InvalidArgument as error:

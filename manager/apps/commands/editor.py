@@ -185,7 +185,7 @@ class Editor:
         for name, text in given.items():
             if name not in texts:
                 raise InvalidArgument(f"there is no file {name}, only {', '.join(texts)}")
-            texts[name] = text.removeprefix("\ufeff").replace("\r\n", "\n")
+            texts[name] = text.replace("\r\n", "\n")
             if secrets := spelled_out_secrets(texts[name], name):
                 raise InvalidArgument(
                     f"secrets.{secrets[0]}.content: others can read this file: create the"

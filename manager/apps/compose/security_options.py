@@ -1,12 +1,11 @@
 """Converts `security_opt`. Pure."""
 
-import codecs
-
 from msgspec.structs import replace
 
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
 from shoal.model.formats.numbers import parse_bool
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.spec.task import Privileges, SeccompOpts
 
 
@@ -48,4 +47,4 @@ def _seccomp(document: Document, item: Element, value: str) -> SeccompOpts | Non
     if value == "unconfined":
         return SeccompOpts(mode=value)
     profile = value.encode() if value.startswith("{") else document.read(value, item) or b""
-    return SeccompOpts(mode="custom", profile=profile.removeprefix(codecs.BOM_UTF8))
+    return SeccompOpts(mode="custom", profile=decode_file(profile, value).encode())

@@ -109,7 +109,7 @@ def _with_networks(service: Mapping[str, Any]) -> dict[str, Any]:
 def _text_of(request: NewApp) -> str:
     if len(request.text) > MAX_BYTES:
         raise InvalidArgument(f"the file is larger than {MAX_BYTES >> 10} KiB", field="Text")
-    text = request.text.removeprefix("\ufeff").replace("\r\n", "\n")
+    text = request.text.replace("\r\n", "\n")
     image = request.image.strip()
     if bool(text.strip()) == bool(image):
         raise InvalidArgument("give either a Compose file or an image", field="Text")

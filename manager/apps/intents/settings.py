@@ -36,7 +36,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Update
 from shoal.model.compose.interpolation import Interpolator, referenced_names
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.formats.wording import did_you_mean, first_names
 from shoal.model.ids import SecretID
 from shoal.model.objects import Secret
@@ -60,7 +60,7 @@ def imported_variables(
     file, interpolator = change.dotenv_name, Interpolator()
     if len(change.dotenv) > _MAX_DOTENV_CHARACTERS:
         raise InvalidArgument(f"{file} is larger than {_MAX_DOTENV_CHARACTERS >> 20} MiB")
-    text = decode_text(change.dotenv.encode(), file)
+    text = decode_file(change.dotenv.encode(), file)
     names = dotenv_templates(text, file)
     found = parse_dotenv(text, file, interpolator, {}, stored)
     if interpolator.unset:

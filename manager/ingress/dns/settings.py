@@ -116,7 +116,7 @@ def _api_url(text: str) -> str:
 
 def _tsig_key(text: str) -> str:
     """Read a key in the format of BIND, Knot or `nsupdate -y`."""
-    lines = (line.strip() for line in text[:_MAX_KEY_FILE].removeprefix("\ufeff").splitlines())
+    lines = (line.strip() for line in text[:_MAX_KEY_FILE].splitlines())
     body = "\n".join(line for line in lines if not line.startswith(("#", "//"))).strip()
     if found := _KEY_LINE.fullmatch(body):
         algorithm, name, secret = found[1] or "hmac-sha256", found[2], found[3]

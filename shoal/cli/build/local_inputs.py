@@ -11,7 +11,7 @@ from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import is_remote
 from shoal.model.apps.settings import check_not_withheld
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 
 def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
@@ -51,7 +51,9 @@ def ignored_files(settings: BuildSettings) -> list[str]:
     )
     for path in (*own, Path(settings.context, ".dockerignore")):
         if path.is_absolute() and path.is_file():
-            return decode_text(read_file(path, str(path)), str(path), replace=True).splitlines()
+            return decode_file(
+                read_file(path, str(path)), str(path), errors="replace"
+            ).splitlines()
     return []
 
 

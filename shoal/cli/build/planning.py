@@ -19,7 +19,7 @@ from shoal.model.dockerfile.stages import Dockerfile, parse_dockerfile, target_n
 from shoal.model.dockerfile.used_images import used_images
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.formats.wording import with_suggestion
 
 _IMAGE_PREFIX = "docker-image://"
@@ -216,7 +216,7 @@ def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
     if not (is_file or settings.dockerfile_inline):  # a pipe can only be read once
         return None
     try:
-        text = decode_text(read_dockerfile(settings), "Dockerfile", replace=True)
+        text = decode_file(read_dockerfile(settings), "Dockerfile", errors="replace")
         return parse_dockerfile(text, is_buildkit=True)
     except (ClusterError, UnicodeError):
         return None  # the build reports it, with the lines of the Dockerfile

@@ -24,7 +24,7 @@ from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.json_names import fold_keys
 from shoal.model.formats.registry_auth import RegistryAuth, registry_of
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 T = TypeVar("T")
 
@@ -179,7 +179,7 @@ def _put_login(file: Path, server: str, login: Mapping[str, str]) -> None:
 
 def _read(path: Path, kind: type[T]) -> T:
     try:
-        text = decode_text(path.read_bytes(), str(path))
+        text = decode_file(path.read_bytes(), str(path))
         return msgspec.convert(fold_keys(msgspec.json.decode(text.strip() or "{}"), kind), kind)
     except FileNotFoundError:
         return kind()

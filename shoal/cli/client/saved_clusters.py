@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 
 class SavedNode(Struct, kw_only=True):
@@ -116,7 +116,7 @@ class SavedClusters(Struct, kw_only=True):
     def load(cls, environment: Mapping[str, str]) -> Self:
         path = clusters_file(environment)
         try:
-            text = decode_text(path.read_bytes(), str(path))
+            text = decode_file(path.read_bytes(), str(path))
             return msgspec.json.decode(text.strip() or "{}", type=cls)
         except (FileNotFoundError, NotADirectoryError):
             return cls()
@@ -177,7 +177,7 @@ def save_login_string(cluster: SavedCluster, text: str, environment: Mapping[str
 def read_login_string(cluster: SavedCluster, environment: Mapping[str, str]) -> str:
     file = login_file(cluster, environment)
     try:
-        return decode_text(file.read_bytes(), str(file))
+        return decode_file(file.read_bytes(), str(file))
     except OSError as error:
         raise FailedPrecondition(
             f"cannot read the login to {cluster.name} in {file}: {error.strerror}. Run `shoal"

@@ -3,10 +3,12 @@
 import os
 from pathlib import Path
 
+import yaml
+
 from shoal.cli.compose.checkout import check_readable
 from shoal.common.compose.file_reader import STDIN
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import checked_text
 
 _MAX_SIZE = 4 << 20
 
@@ -37,6 +39,26 @@ def _within_limit(content: bytes, name: str) -> bytes:
     return content
 
 
+class _Decoder(yaml.reader.Reader):  # type: ignore[misc]  # PyYAML has no types
+    """Decodes UTF-8 and UTF-16, as YAML demands."""
+
+    def check_printable(self, data: str) -> None:
+        """Leave control characters to the parsers, which name the line."""
+
+
+def _decode(content: bytes, name: str) -> str:
+    try:
+        text = _Decoder(content).prefix(len(content) + 1)
+    except yaml.reader.ReaderError as error:
+        line = content.count(b"\n", 0, error.position) + 1
+        raise InvalidArgument(
+            f"{name} is not {error.encoding.upper()} text: line {line} has the byte"
+            f" 0x{error.character:02X}. Save it as UTF-8"
+        ) from error
+    # The reader keeps the byte order mark, and marks the end with a null character.
+    return checked_text(text.removeprefix("\ufeff").removesuffix("\0"), name)
+
+
 class LocalFiles:
     """Reads each file only once, because it may be a pipe."""
 
@@ -48,7 +70,7 @@ class LocalFiles:
         if path not in self._texts:
             is_stdin = path == Path(STDIN)
             content = _within_limit(self._stdin, name) if is_stdin else read_file(path, name)
-            self._texts[path] = decode_text(content, name)
+            self._texts[path] = _decode(content, name)
         return self._texts[path]
 
     def has(self, path: Path) -> bool:

@@ -16,7 +16,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.apps.git_sources import SourceRequest, SourceStatus
 from shoal.model.api.routes.git_routes import SOURCE_REMOVE, SOURCE_SET
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.git.forges import login_advice
 from shoal.model.git.reviews import DEFAULT_LIMIT
 
@@ -104,7 +104,7 @@ def _host_key(value: str) -> str:
             content = file.read(_MAX_KEY_BYTES + 1)
     except OSError as error:
         raise InvalidArgument(f"--host-key: cannot read {value}: {error.strerror}") from error
-    text = decode_text(content, value, replace=True)
+    text = decode_file(content, value, errors="replace")
     # An empty value would trust any key.
     if len(content) > _MAX_KEY_BYTES or "PRIVATE KEY" in text or not text.strip():
         raise InvalidArgument(

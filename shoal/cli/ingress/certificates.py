@@ -17,7 +17,7 @@ from shoal.model.api.routes.shoal_routes import (
     INGRESS_CA,
 )
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_value
 from shoal.model.ingress.certificates import (
     MAX_PEM_BYTES,
     AddedCertificate,
@@ -64,11 +64,12 @@ def _read_pem_file(name: str) -> str:
         raise InvalidArgument(f"cannot read {name}: {error.strerror}") from error
     if len(content) > MAX_PEM_BYTES:
         raise InvalidArgument(f"{name} is larger than {MAX_PEM_BYTES // 1024} KiB")
-    text = decode_text(content, name, replace=True)
+    text = decode_value(content, name, errors="replace")
     if "-----BEGIN" not in text:
         raise InvalidArgument(
-            f"{name} is not PEM: it has no line -----BEGIN. Convert a .pfx or .p12 file with"
-            " `openssl pkcs12 -nodes -in FILE`, DER with `openssl x509 -inform der -in FILE`"
+            f"{name} is not PEM: it has no line -----BEGIN in UTF-8. Convert a .pfx or .p12"
+            " file with `openssl pkcs12 -nodes -in FILE`, DER with `openssl x509 -inform der"
+            " -in FILE`"
         )
     return text
 

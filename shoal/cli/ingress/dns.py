@@ -25,7 +25,7 @@ from shoal.model.api.dns import (
 )
 from shoal.model.api.routes import shoal_routes
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.ingress.dns_records import TTL_SECONDS
 from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.nodes.public_addresses import is_private
@@ -109,7 +109,7 @@ def _read_credential(arguments: argparse.Namespace) -> str:
         return read_secret("token")
     try:
         with sys.stdin.buffer if path == "-" else Path(path).open("rb") as file:
-            return decode_text(file.read(_MAX_KEY_BYTES), "the key file")
+            return decode_file(file.read(_MAX_KEY_BYTES), "the key file")
     except OSError as error:
         raise InvalidArgument(f"cannot read --key-file: {error.strerror}") from error
 

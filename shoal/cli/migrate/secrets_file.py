@@ -11,7 +11,7 @@ from pathlib import Path
 
 from shoal.common.compose.dotenv import parse_raw
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 _FROM_FILE = ":file"
 _AMBIGUOUS = re.compile(r"""\s.*|.*\s|".*"|'.*'""")
@@ -31,7 +31,7 @@ def ask_secrets(
     if not names and not optional:
         return {}
     try:
-        text = decode_text(_read(file), str(file)) if file.exists() else _HEADER
+        text = decode_file(_read(file), str(file)) if file.exists() else _HEADER
         given = _parse(text, file)
         if absent := [
             n for n in sorted(names) if n not in given and n + _FROM_FILE not in given

@@ -2,7 +2,6 @@
 
 import argparse
 from collections.abc import Sequence
-from contextlib import suppress
 
 from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.canary_flags import add_canary_arguments
@@ -31,7 +30,7 @@ from shoal.model.api.apps.settings import SettingsList, VariablesChange
 from shoal.model.api.routes.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import check_variable, check_variable_name
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
+from shoal.model.formats.utf8 import decode_file, decode_value
 from shoal.model.formats.wording import ago, did_you_mean
 
 _TO_SERVICE = "also put them into this service's environment, even if it does not name them"
@@ -112,7 +111,7 @@ def parse_assignments(words: Sequence[str]) -> dict[str, str]:
     """Return the values by name. Errors repeat no word, since it may be a password."""
     if len(words) == 1 and "=" not in words[0]:
         check_variable_name(words[0])
-        text = _value_text(read_value())
+        text = decode_value(read_value(), "the value")
         if not text:
             raise InvalidArgument(
                 f"standard input has no value for {words[0]}: write KEY= for an empty one"
@@ -132,21 +131,13 @@ def parse_assignments(words: Sequence[str]) -> dict[str, str]:
     return values
 
 
-def _value_text(content: bytes) -> str:
-    """Decode a value. Unlike in a file, a null byte or a CR stands for itself."""
-    if not has_byte_order_mark(content):
-        with suppress(UnicodeDecodeError):
-            return content.decode()
-    return decode_text(content, "the value")
-
-
 def _read_names(arguments: argparse.Namespace) -> None:
     arguments.change = VariablesChange(unset=tuple(dict.fromkeys(arguments.names)))
 
 
 def _read_file(arguments: argparse.Namespace) -> None:
     name = input_name(arguments.file)
-    if not (text := decode_text(read_input(arguments.file), name)):
+    if not (text := decode_file(read_input(arguments.file), name)):
         raise InvalidArgument(f"{name} is empty: write lines of NAME=value")
     if (values := listed_values(text, name)) is not None:
         arguments.change = VariablesChange(set=values)

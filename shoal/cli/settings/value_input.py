@@ -6,7 +6,6 @@ from pathlib import Path
 from shoal.cli.confirmation import has_terminal
 from shoal.cli.secret_input import read_secret
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
 
 STDIN = "-"
 _MAX_BYTES = 1 << 20
@@ -46,8 +45,8 @@ def without_line_end(content: bytes) -> bytes:
     [b'word', b'a\nb\n', b'\xff\n']
     """
     try:
-        text = decode_text(content, "") if has_byte_order_mark(content) else content.decode()
-    except (InvalidArgument, UnicodeDecodeError):
+        text = content.decode("utf-8-sig")
+    except UnicodeDecodeError:
         return content
     line = text.removesuffix("\n").removesuffix("\r")
     return content if "\n" in line or "\0" in line else line.encode()

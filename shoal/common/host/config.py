@@ -18,23 +18,17 @@ import msgspec
 from shoal.common.host import oci_runtimes
 from shoal.common.host.tcp_hosts import check_hosts, parse_host, parse_metrics_address
 from shoal.common.outbound.credential_helpers import check_helpers
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import host_and_port
-from shoal.model.formats.text_encoding import decode_text, no_break_space_hint
 from shoal.model.formats.units import parse_size
-from shoal.model.releases import series
+from shoal.model.formats.utf8 import decode_file
+from shoal.model.formats.wording import no_break_space_hint
 from shoal.model.services.resources import parse_generic_resources
 
 DEFAULT_FILE = Path("/etc/shoal/host.toml")
 
 MIN_STORE_QUOTA = 32 << 20
 _MIN_LOG_SIZE = 1 << 20
-_KEYS_OF_0_2 = """
-    state run address address_guessed hostname instance data_path_address listen_address port
-    join_port etcd_port agent_port vxlan_port etcd labels generic_resources reclaim_images_at
-    insecure_registries registry_mirrors credential_helpers signature_policy store_quota
-    default_runtime hosts tlscacert tlscert tlskey tlsverify metrics_address
-"""
 
 _PREFIX = re.compile(r"[a-z][a-z0-9]{0,7}")
 _HOST = r"(?:[A-Za-z0-9_.-]+|\[[0-9A-Fa-f:.]+\])(?::[0-9]{1,5})?"
@@ -222,21 +216,10 @@ def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:
     return _validate(_fill_in_defaults(config))
 
 
-def check_keys_known_to(version: str, file: Path | None) -> None:
-    """Raise FailedPrecondition if an earlier version would not start with this file."""
-    # COMPAT(peer 0.2): Versions before 0.3 reject unknown keys.
-    unknown = sorted(_read_file(file).keys() - set(_KEYS_OF_0_2.split()))
-    if unknown and series(version) < (0, 3):
-        raise FailedPrecondition(
-            f"Shoal {version} does not start with settings of a later version: first remove"
-            f" {', '.join(unknown)} from {file or DEFAULT_FILE}"
-        )
-
-
 def _read_file(file: Path | None) -> Mapping[str, object]:
     path, text = file or DEFAULT_FILE, ""
     try:
-        text = decode_text(path.read_bytes(), f"configuration file {path}")
+        text = decode_file(path.read_bytes(), f"configuration file {path}")
         return tomllib.loads(text)
     except FileNotFoundError as error:
         if file is None:

@@ -21,7 +21,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import to_pem
 from shoal.common.pki.tls import server_context_of
 from shoal.model.errors import Internal, InvalidArgument
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.utf8 import decode_file
 
 _Key = RSAPrivateKey | EllipticCurvePrivateKey | Ed25519PrivateKey
 
@@ -108,7 +108,7 @@ def read_tls_files(config: HostConfig) -> TlsFiles:
 
 def _read_text(name: str, path: str) -> bytes:
     try:
-        return decode_text(Path(path).read_bytes(), name).encode()
+        return decode_file(Path(path).read_bytes(), name).encode()
     except OSError as error:
         raise InvalidArgument(f"{name} cannot be read: {error.strerror}") from error
 

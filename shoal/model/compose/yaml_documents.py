@@ -15,7 +15,7 @@ import yaml
 
 from shoal.model.compose.key_paths import KeyPath
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import no_break_space_hint
+from shoal.model.formats.wording import no_break_space_hint
 
 _MAX_DEPTH, _MAX_VALUES, _MAX_CHARACTERS = 64, 200_000, 16 << 20
 _PARSER = getattr(yaml, "CSafeLoader", yaml.SafeLoader)

@@ -15,8 +15,7 @@ from shoal.model.dockerfile import heredocs, words
 from shoal.model.dockerfile.heredocs import Heredoc
 from shoal.model.dockerfile.lines import Line, parse_line, read_lines
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.text_encoding import no_break_space_hint
-from shoal.model.formats.wording import did_you_mean
+from shoal.model.formats.wording import did_you_mean, no_break_space_hint
 
 _STAGE_NAME = re.compile(r"[a-z][a-z0-9\-_.]*", re.ASCII)
 _BLANKS = re.compile(r"[\t\v\f\r ]+")

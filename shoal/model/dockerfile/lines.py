@@ -79,7 +79,7 @@ def read_lines(
     Raises:
         InvalidArgument: it has no instructions or more than `limit`, or a line is invalid.
     """
-    reader = _LineReader(text.removeprefix("\ufeff"), has_heredocs=has_heredocs)
+    reader = _LineReader(text, has_heredocs=has_heredocs)
     lines = tuple(islice(reader.lines(), None if limit is None else limit + 1))
     if limit is not None and len(lines) > limit:
         raise InvalidArgument(
@@ -93,7 +93,7 @@ def read_lines(
 def read_directives(text: str) -> Mapping[str, str]:
     """Return the values of the parser directives by name."""
     reader = _LineReader("", has_heredocs=False)
-    for row in text.removeprefix("\ufeff").split("\n"):
+    for row in text.split("\n"):
         if not reader.is_directive(row.strip()):
             break
     return reader.directives

@@ -84,3 +84,8 @@ def with_hint(sentence: str, hint: str) -> str:
     if not hint or sentence.endswith("?"):
         return sentence
     return f"{sentence.removesuffix('.')}; {hint}"
+
+
+def no_break_space_hint(text: str) -> str:
+    """Return an error message hint if the text has a no-break space, else ""."""
+    return " (it has a no-break space, which only looks like a blank)" * ("\u00a0" in text)

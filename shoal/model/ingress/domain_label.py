@@ -52,7 +52,7 @@ def parse_pasted_route(text: str) -> DomainRoute:
     >>> parse_pasted_route(" HTTPS://Bücher.Example.com.:443/shop/?page=2#top ").text
     'xn--bcher-kva.example.com/shop'
     """
-    entry = text.removeprefix("\ufeff").strip()
+    entry = text.strip()
     if url := _URL.fullmatch(entry):
         if url["port"] not in (None, "80", "443"):
             raise ValueError(
@@ -89,7 +89,7 @@ def parse_redirects(text: str) -> tuple[str, ...]:
 
 
 def _entries(text: str, form: str) -> list[str]:
-    entries = text.removeprefix("\ufeff").replace(",", " ").split()
+    entries = text.replace(",", " ").split()
     if not entries:
         raise ValueError(form)
     if len(entries) > MAX_DOMAINS:

@@ -40,10 +40,14 @@ async def test_compressed_context_is_unpacked_inside_its_root(tmp_path: Path) ->
     assert (found.root / "z").read_text() == "2"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-async def test_dockerfile_with_bom_or_utf_16_is_read(tmp_path: Path, encoding: str) -> None:
+async def test_dockerfile_in_utf_16_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(InvalidArgument, match="Dockerfile is not UTF-8 text"):
+        await context.receive(sent({"Dockerfile": "FROM a"}, encoding="utf-16"), tmp_path, "")
+
+
+async def test_dockerfile_with_bom_is_read(tmp_path: Path) -> None:
     files = {"Dockerfile": "FROM a\r\n", ".dockerignore": "Docker*\r\n"}
-    found = await context.receive(sent(files, encoding=encoding), tmp_path, "")
+    found = await context.receive(sent(files, encoding="utf-8-sig"), tmp_path, "")
     assert found.dockerfile == "FROM a\r\n"
     assert found.root is not None
     assert [file.name for file in found.root.iterdir()] == [".dockerignore"]
@@ -82,7 +86,7 @@ async def test_non_tar_context_is_rejected(tmp_path: Path) -> None:
         await context.receive(noise(), tmp_path, "")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 async def test_dockerfile_is_fetched_over_http_with_redirect(
     tmp_path: Path, encoding: str
 ) -> None:

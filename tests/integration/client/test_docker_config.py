@@ -56,7 +56,7 @@ def test_invalid_host_urls_are_rejected(tmp_path: Path, url: str) -> None:
     assert "hidden" not in str(refusal.value)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 async def test_credentials_are_read_from_auths_and_helpers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encoding: str
 ) -> None:

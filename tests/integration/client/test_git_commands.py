@@ -211,7 +211,7 @@ async def test_host_key_is_read_from_a_file_with_public_keys(shoal, router, sent
         file.write_text(refused)
         with pytest.raises(InvalidArgument, match="must hold the server's public keys"):
             await shoal(f"add shop {URL} -d --host-key {file}")
-    file.write_text("ssh-ed25519 AAAA", encoding="utf-16")
+    file.write_text("ssh-ed25519 AAAA", encoding="utf-8-sig")
     await shoal(f"add shop {URL} -d --host-key {file}")
     assert [request.host_key for request in sent] == ["ssh-ed25519 AAAA"]
 

@@ -22,7 +22,7 @@ def parsed(encoding: str = "utf-8", **changes: object) -> config.PluginConfig:
     return config.parse_config("p", json.dumps({**GIVEN, **changes}).encode(encoding))
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_granted_privileges_must_match_requested_ones(encoding: str) -> None:
     asked = config.privileges_of(parsed(encoding))
     config.check_granted(parsed(), asked[::-1])

@@ -55,8 +55,8 @@ def test_transport_default_applies_to_unnamed_images() -> None:
     assert find_rule(parse_policy(content(), "p"), None).requirements == (Reject(),)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_policy_with_bom_or_utf_16_is_parsed(encoding: str) -> None:
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_policy_with_or_without_bom_is_parsed(encoding: str) -> None:
     text = '{\r\n "default": [{"type": "reject"}]\r\n}\r\n'
     assert parse_policy(text.encode(encoding), "p").default == (Reject(),)
 

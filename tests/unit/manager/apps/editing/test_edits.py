@@ -132,7 +132,7 @@ async def send(client: Client, shown: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", [WRITTEN, "\ufeff" + WRITTEN.replace("\n", "\r\n")], ids=["plain", "windows"]
+    "text", [WRITTEN, WRITTEN.replace("\n", "\r\n")], ids=["plain", "windows"]
 )
 async def test_saved_file_is_returned_as_written(client: Client, text: str) -> None:
     await create(client)

@@ -22,7 +22,6 @@ from tests.unit.manager.api.manager_api import manager_api
 
 FORMS: dict[str, Callable[[str], bytes]] = {
     "Notepad": lambda text: text.replace("\n", "\r\n").encode("utf-8-sig"),
-    "PowerShell": lambda text: text.encode("utf-16"),
     "YAML": lambda text: textwrap.indent(text, "    ").encode(),
     "JSON": lambda text: text.replace("\n", "\\n").encode(),
     "one line": lambda text: text.replace("\n", "").encode(),
@@ -59,6 +58,7 @@ def test_invalid_bundle_gets_a_specific_error(tmp_path: Path) -> None:
         (leaf[:100] + leaf[200:] + key, "certificate cannot be read"),
         (leaf + key[:50] + key[90:], "key is damaged"),
         (ssl.PEM_cert_to_DER_cert(leaf.decode()), "not PEM"),
+        ((leaf + key).decode().encode("utf-16"), "UTF-8"),
         (leaf * 1000, "larger than 64 KiB"),
         *((leaf + encrypted, "has a passphrase") for encrypted in locked),
     ):

@@ -27,7 +27,7 @@ def request(**fields: str) -> ZoneRequest:
         f'key "shoal" {{\r\n\talgorithm hmac-sha256;\r\n\tsecret "{SECRET}";\r\n}};\r\n',
         f'key shoal. {{ secret "{SECRET}"; algorithm HMAC-SHA256; }};',
         f"# hmac-sha256:shoal:{SECRET}\nkey:\n  - id: shoal\n    algorithm: hmac-sha256\n    secret: {SECRET}\n",  # noqa: E501
-        f"\ufeffhmac-sha256:shoal:{SECRET}\n",
+        f"hmac-sha256:shoal:{SECRET}\n",
     ],
 )
 def test_key_files_of_bind_and_knot_are_read(text: str) -> None:

@@ -20,7 +20,7 @@ def test_existing_secret_is_read_but_not_added_to_the_file(tmp_path: Path) -> No
     assert file.read_text() == "a=corrected"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_values_are_literal_and_survive_appended_entries(tmp_path: Path, encoding: str) -> None:
     (tmp_path / "key").write_bytes(b"\xff\n")
     (file := tmp_path / "secrets").write_bytes("a='ü$x #=\r\nb:file=key".encode(encoding))

@@ -32,7 +32,7 @@ def test_wrong_arguments_are_refused_without_repeating_them(words, message):
     [
         (b"word\n", "word"),
         (b"a\rb", "a\rb"),
-        ("größe\r\n".encode("utf-16"), "größe"),
+        ("größe\r\n".encode("utf-8-sig"), "größe"),
         (b"a\nb\n", "a\nb\n"),
     ],
 )

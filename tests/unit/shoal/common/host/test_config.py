@@ -64,8 +64,8 @@ def test_invalid_setting_gets_a_specific_error(
         load_config(file, {})
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_file_with_bom_or_utf_16_is_read(tmp_path: Path, encoding: str) -> None:
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+def test_file_with_or_without_bom_is_read(tmp_path: Path, encoding: str) -> None:
     file = tmp_path / "host.toml"
     file.write_bytes('address = "10.0.0.1"\r\nhostname = "zoë"\r\n'.encode(encoding))
     assert load_config(file, {}).hostname == "zoë"

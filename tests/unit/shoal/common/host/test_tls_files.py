@@ -75,9 +75,9 @@ def test_repr_does_not_contain_the_key(config: HostConfig) -> None:
     assert repr(files) == f"tlscert {config.tlscert}"
 
 
-def test_utf_16_files_with_crlf_are_read(config: HostConfig) -> None:
+def test_files_with_bom_and_crlf_are_read(config: HostConfig) -> None:
     for path in map(Path, config.tls_files.values()):
-        path.write_bytes(path.read_text().replace("\n", "\r\n").encode("utf-16"))
+        path.write_bytes(path.read_text().replace("\n", "\r\n").encode("utf-8-sig"))
     read_tls_files(config).context()
 
 

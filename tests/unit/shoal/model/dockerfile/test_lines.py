@@ -7,9 +7,7 @@ from shoal.model.errors import ClusterError, InvalidArgument, Unimplemented
 
 
 def test_comments_are_dropped_and_continued_lines_joined() -> None:
-    text = (
-        "\ufeff# a comment\nFROM a\n\nRUN b \\\n  # no part of it\n  c \\  \n d\n  CMD e\\\\\n"
-    )
+    text = "# a comment\nFROM a\n\nRUN b \\\n  # no part of it\n  c \\  \n d\n  CMD e\\\\\n"
     found = lines.read_lines(text)
     assert [(line.number, line.name, line.rest) for line in found.lines] == [
         (2, "FROM", "a"),

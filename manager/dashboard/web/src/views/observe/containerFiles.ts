@@ -79,11 +79,5 @@ export async function firstFile(tar: Blob): Promise<Blob> {
 }
 
 function textOf(content: Uint8Array): string | undefined {
-  const wide = { "255,254": "utf-16le", "254,255": "utf-16be" }[content.subarray(0, 2).join()];
-  if (!wide && content.includes(0)) return undefined;
-  try {
-    return new TextDecoder(wide, { fatal: true }).decode(content);
-  } catch {
-    return new TextDecoder("windows-1252").decode(content);
-  }
+  return content.includes(0) ? undefined : new TextDecoder().decode(content);
 }

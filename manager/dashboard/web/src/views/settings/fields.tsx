@@ -68,15 +68,16 @@ export function FileButton({ name, onChoose }: { name?: string; onChoose: (file?
   );
 }
 
-/** Reads a text file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell writes it. */
+/** Reads a text file. A FileReader takes UTF-8, and UTF-16 with a byte order mark. */
 export async function textOfFile(file: File): Promise<string> {
-  const raw = new Uint8Array(await file.arrayBuffer());
-  const encoding = { "255,254": "utf-16le", "254,255": "utf-16be" }[raw.slice(0, 2).join()] ?? "utf-8";
-  try {
-    return new TextDecoder(encoding, { fatal: true }).decode(raw).replaceAll("\r\n", "\n");
-  } catch {
-    throw new Error(`${file.name} is not text in UTF-8 or UTF-16.`);
-  }
+  const text = await new Promise<string>((resolve, reject) => {
+    const reader = new FileReader();
+    reader.onload = () => resolve(String(reader.result));
+    reader.onerror = () => reject(new Error(`${file.name} cannot be read.`));
+    reader.readAsText(file);
+  });
+  if (text.includes("\ufffd")) throw new Error(`${file.name} is not text in UTF-8 or UTF-16.`);
+  return text.replaceAll("\r\n", "\n");
 }
 
 /** Chooses the services that get a setting although the Compose file does not give it to them. */
