@@ -30,19 +30,15 @@ class AdmitRequest(_message.Message):
     OWN_VERSION_FIELD_NUMBER: _builtins.int
     peer_url: _builtins.str
     version: _builtins.str
-    """The caller's `compatible_version`, and the newest format that it has.
-    COMPAT(peer 0.4): Managers before 0.5 read this version instead of own_version.
-    COMPAT(peer 0.1): 0.1 sends none of them.
+    """The same as own_version.
+    COMPAT(peer 0.7): It admits a caller without this field unchecked.
     """
     state_format: _builtins.int
+    """The newest format that the caller has."""
     oldest_version: _builtins.str
-    """The oldest version that the caller works with.
-    COMPAT(peer 0.3): Callers before 0.4 send none.
-    """
+    """The oldest version that the caller works with."""
     own_version: _builtins.str
-    """The caller's version of Shoal.
-    COMPAT(peer 0.4): Callers before 0.5 send none.
-    """
+    """The caller's version of Shoal."""
     @_builtins.property
     def etcd_version(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(

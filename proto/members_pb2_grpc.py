@@ -101,7 +101,6 @@ class MembersServicer:
     def Discard(self, request, context):
         """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
         May be asked again.
-        COMPAT(peer 0.4): Managers before 0.5 lack this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -110,7 +109,6 @@ class MembersServicer:
     def Progress(self, request, context):
         """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
         leader knows that; the others answer Unavailable.
-        COMPAT(peer 0.4): Managers before 0.5 lack this call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -44,12 +44,10 @@ class MembersStub:
     Discard: _grpc.UnaryUnaryMultiCallable[_members_pb2.DiscardRequest, _members_pb2.DiscardResponse]
     """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
     May be asked again.
-    COMPAT(peer 0.4): Managers before 0.5 lack this call.
     """
     Progress: _grpc.UnaryUnaryMultiCallable[_members_pb2.ProgressRequest, _members_pb2.ProgressResponse]
     """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
     leader knows that; the others answer Unavailable.
-    COMPAT(peer 0.4): Managers before 0.5 lack this call.
     """
 
 @_typing.type_check_only
@@ -68,12 +66,10 @@ class MembersAsyncStub(MembersStub):
     Discard: _aio.UnaryUnaryMultiCallable[_members_pb2.DiscardRequest, _members_pb2.DiscardResponse]  # type: ignore[assignment]
     """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
     May be asked again.
-    COMPAT(peer 0.4): Managers before 0.5 lack this call.
     """
     Progress: _aio.UnaryUnaryMultiCallable[_members_pb2.ProgressRequest, _members_pb2.ProgressResponse]  # type: ignore[assignment]
     """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
     leader knows that; the others answer Unavailable.
-    COMPAT(peer 0.4): Managers before 0.5 lack this call.
     """
 
 class MembersServicer(metaclass=_abc_1.ABCMeta):
@@ -119,7 +115,6 @@ class MembersServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_members_pb2.DiscardResponse, _abc.Awaitable[_members_pb2.DiscardResponse]]:
         """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
         May be asked again.
-        COMPAT(peer 0.4): Managers before 0.5 lack this call.
         """
 
     @_abc_1.abstractmethod
@@ -130,7 +125,6 @@ class MembersServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_members_pb2.ProgressResponse, _abc.Awaitable[_members_pb2.ProgressResponse]]:
         """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
         leader knows that; the others answer Unavailable.
-        COMPAT(peer 0.4): Managers before 0.5 lack this call.
         """
 
 def add_MembersServicer_to_server(servicer: MembersServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -12,10 +12,10 @@ import msgspec
 
 from manager.store.draft import Draft
 from manager.store.tables import Tables
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Create, Decision, Delete, Update
 from shoal.model.ids import ClusterID, NetworkID, NodeID, ServiceID, TaskID
-from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import (
     Cluster,
     EngineDescription,

@@ -15,9 +15,9 @@ from shoal.common.host.config import HostConfig, label_map
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
-from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import (
     EngineDescription,
     NodeDescription,

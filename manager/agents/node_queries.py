@@ -11,16 +11,13 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.errors import ClusterError, ErrorCode, Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.releases import EngineVersion
 
 T = TypeVar("T")
 AskAgent = Callable[[NodeID, str, Mapping[str, str]], Awaitable[tuple[int, bytes]]]
 """Sends a GET with these headers to a node's Engine API; returns the status and the body."""
 
 _AT_ONCE = 16
-
-
-class _Version(msgspec.Struct, frozen=True, rename="pascal"):
-    git_commit: str
 
 
 class ListedVolume(msgspec.Struct, frozen=True, rename="pascal"):
@@ -72,8 +69,8 @@ class NodeQueries:
 
     async def version(self, node: NodeID) -> str | None:
         """Return the node's version of Shoal, such as `0.2.0`; None without a response."""
-        found = await self.read_or_none(node, "/version", _Version)
-        return found.git_commit.removeprefix("shoal-") if found else None
+        found = await self.read_or_none(node, "/version", EngineVersion)
+        return found.release if found else None
 
 
 async def read_answer(

@@ -11,7 +11,6 @@ from manager.api.backend import Backend
 from manager.state.keyed_changes import edit
 from manager.state.view import may_write
 from manager.store.memory import Memory
-from shoal import __version__
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -81,8 +80,5 @@ def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]
     """Return the write that raises the store format; fail if the managers have changed."""
     if _manager_sessions(memory) != asked:
         raise Unavailable("a manager has just joined or restarted: try again", retry_after=1.0)
-    rotation = f"the format has risen: this manager needs Shoal {__version__}"
-    changes = edit(
-        memory, ClusterFormat, CLUSTER_FORMAT, None, format=target, rotation=rotation
-    )
+    changes = edit(memory, ClusterFormat, CLUSTER_FORMAT, None, format=target)
     return Group(changes, "format raised")

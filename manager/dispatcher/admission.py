@@ -9,27 +9,31 @@ from msgspec.structs import replace
 
 from manager.dispatcher.node_holders import SessionAnswer, holder_of, judge, with_holder_heard
 from manager.state.view import has_mesh
-from manager.store.codec import encode_object
-from manager.store.keys import ROOT
+from manager.store.codec import encode, encode_object
+from manager.store.keys import ROOT, describe_key
 from manager.store.kv import KV, ModRevisionIs, Put
 from manager.store.memory import Memory
+from shoal import __version__
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable
 from shoal.model.errors import AlreadyExists, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport
 from shoal.model.node_identity import Machine, NodeHolder
+from shoal.model.nodes.release import needs_upgrade
 from shoal.model.objects import Node, NodeReport
+from shoal.model.releases import OLDEST_VERSION
 from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
 _MOST_ADDRESSES = 4
 _LONGEST_NAME = 253
+_RETRY_SECONDS = 5.0
 
 
 class Admission:
-    """Keeps a second machine with a node's identity from taking its session."""
+    """Refuses sessions to agents that are too old, and to copies of a node's machine."""
 
     def __init__(self, kv: KV, memory: Memory, clock: Clock) -> None:
         self._kv = kv
@@ -47,6 +51,24 @@ class Admission:
             boot_id=boot_id[:_LONGEST_NAME],
             hostname=printable(report.description.hostname[:_LONGEST_NAME]),
             addresses=tuple(dict.fromkeys(filter(_is_address, addresses)))[:_MOST_ADDRESSES],
+        )
+
+    async def check_version(self, node: NodeID, report: NodeReport) -> None:
+        """Raise Unavailable if an agent is too old. It then keeps its containers, and retries.
+
+        Its report is stored, so that the node's problem can name the cause.
+        """
+        if not needs_upgrade(report.description):
+            return
+        known = self._memory.node(node)
+        if known and not known.is_connected and not needs_upgrade(known.description):
+            guard = ModRevisionIs(f"{ROOT}node/{node}".encode(), known.guard)
+            await self._kv.txn((guard,), (Put(describe_key(node).encode(), encode(report)),))
+        raise Unavailable(
+            f"the managers run Shoal {__version__}, which needs {OLDEST_VERSION} or later on"
+            " this node. Containers here keep running. Stop Shoal here, and install"
+            f" {__version__}",
+            retry_after=_RETRY_SECONDS,
         )
 
     async def admit(self, node: NodeID, machine: Machine) -> None:
@@ -81,7 +103,6 @@ class Admission:
 
     def is_holder(self, node: NodeID, boot_id: str) -> bool:
         """Whether a boot may keep its session."""
-        # COMPAT(peer 0.3): An agent before 0.4 names no boot.
         record = holder_of(self._memory, node)
         return not boot_id or record is None or record.machine.boot_id == boot_id
 

@@ -209,6 +209,7 @@ class Sessions:
         if lease is None:
             raise Unavailable("this manager has no quorum at present", retry_after=1.0)
         await self._barrier.wait()
+        await self._admission.check_version(node, report)
         await self._stamps.catch_up(node, applied)
         caller = self._admission.machine_of(
             machine.boot_id if machine else "", report, mesh, source

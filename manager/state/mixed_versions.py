@@ -12,7 +12,10 @@ def managers_before(view: View, release: str) -> list[str]:
         node.name
         for node in view.manager_nodes()
         if node.manager is not None
-        and (not (version := reported_version(node)) or series(version) < series(release))
+        and (
+            not (version := reported_version(node.description))
+            or series(version) < series(release)
+        )
     )
 
 

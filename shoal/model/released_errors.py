@@ -28,9 +28,3 @@ _PATTERNS = {
 def released_code(message: str) -> str:
     """Return the code that this version would send with the error, or "" if it has none."""
     return next((code for code, text in _PATTERNS.items() if re.search(text, message)), "")
-
-
-def is_version_too_far(refusal: str) -> bool:
-    """Whether `shoal upgrade check` refuses for the distance of versions."""
-    # COMPAT(peer 0.3): The refusals of 0.2 and 0.3 have no code.
-    return "is too far from" in refusal

@@ -1,7 +1,7 @@
 """Shoal versions, store formats and their compatibility (docs/design/versions.md). Pure."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
@@ -11,12 +11,8 @@ from shoal.model.objects import KeyedObject
 STATE_FORMAT = 1
 """The newest format of stored records that this version reads."""
 
-# COMPAT(peer 0.1): 0.1 reports no version.
-FIRST_VERSION = "0.1.0"
-"""The version assumed for a manager that reports none."""
-
-OLDEST_VERSION = "0.1.0"
-"""The oldest version that this one takes over from, and shares a cluster with."""
+OLDEST_VERSION = "0.7.0"
+"""The oldest version that runs beside this one. The data of every earlier version opens."""
 
 CLUSTER_FORMAT = "cluster"
 """The key of the single `ClusterFormat` record."""
@@ -27,6 +23,16 @@ class Release(Struct, frozen=True):
 
     version: str
     oldest: str = ""
+
+
+class EngineVersion(Struct, frozen=True, rename="pascal"):
+    """The part of an agent's answer to `GET /version` that has its version of Shoal."""
+
+    git_commit: str
+
+    @property
+    def release(self) -> str:
+        return self.git_commit.removeprefix("shoal-")
 
 
 class Format(Struct, frozen=True):
@@ -45,14 +51,11 @@ class Format(Struct, frozen=True):
 
 
 class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The format to which the cluster was upgraded; absent before the first format upgrade.
-
-    COMPAT(peer 0.1): Managers of 0.1 ignore formats, so this record stops them on purpose: they
-    parse it as a `Cluster`, fail at `rotation`, and log that field's value.
-    """
+    """The format to which the cluster was upgraded; absent before the first format upgrade."""
 
     table = "format"
     format: Format = Format()
+    # COMPAT(stored 0.7): Earlier versions wrote this text, which nothing reads.
     rotation: str = ""
 
 
@@ -108,9 +111,6 @@ def _oldest_series(release: Release) -> tuple[int, int]:
     if release.oldest:
         return series(release.oldest)
     major, minor = series(release.version)
-    # COMPAT(peer 0.4): 0.4 declares this, and the earlier ones declare nothing.
-    if (major, minor) <= (0, 4):
-        return series(FIRST_VERSION)
     return major, max(minor - 1, 0)
 
 
@@ -124,45 +124,42 @@ def work_together(one: Release, other: Release) -> bool:
     return _oldest_series(newer) <= series(older.version)
 
 
-def accepts_only_neighbors(version: str) -> bool:
-    """Whether a version's own check refuses all that is over one minor version away."""
-    # COMPAT(peer 0.3): 0.2 and 0.3 have this fixed rule.
-    return re.match(r"0\.[23]\b", version) is not None
+def is_too_old(version: str) -> bool:
+    """Whether a version is older than all that run beside this one."""
+    return series(version) < series(OLDEST_VERSION)
 
 
-def compatible_version(release: Release) -> str:
-    """Return a release's version as 0.2 and 0.3 are told it. They read only the first numbers.
+def ways_to_upgrade(wanted: Release) -> str:
+    """Return the two ways to a release for a cluster that is too old to run beside it."""
+    return (
+        f"upgrade all nodes to {_series_text(_oldest_series(wanted))} first, or stop Shoal on"
+        " all hosts (`systemctl stop shoal`; containers keep running) and then install"
+        f" {wanted.version} on each"
+    )
 
-    >>> compatible_version(Release("0.5.0", oldest="0.1.0"))
-    '0.3-compatible 0.5.0'
-    >>> compatible_version(Release("0.9.0", oldest="0.4.0"))
-    '0.9.0'
+
+def check_none_too_old(running: Mapping[str, str], wanted: Release) -> None:
+    """Raise FailedPrecondition if running daemons are too old to run beside a release.
+
+    `running` maps names of hosts to versions. An empty version counts as too old.
     """
-    # COMPAT(peer 0.3): The fixed rule of 0.2 and 0.3 then accepts the release exactly if it
-    # works with them.
-    major, minor = max(_oldest_series(release), (0, 2))
-    if (major, minor) > (0, 3) or series(release.version) <= (major, minor + 1):
-        return release.version
-    return f"{major}.{minor + 1}-compatible {release.version}"
-
-
-def downgrade_steps(present: str, wanted: str) -> list[str]:
-    """Return the versions that a host must run, in this order, before `wanted` starts there."""
-    # COMPAT(peer 0.3): 0.2 and 0.3 start only after a neighboring version.
-    major, minor = series(wanted)
-    if not accepts_only_neighbors(wanted) or series(present) <= (major, minor + 1):
-        return []
-    step = f"{major}.{minor + 1}.0"
-    return [*downgrade_steps(present, step), step]
+    older = [
+        f"{name} ({version or 'an older version'})"
+        for name, version in sorted(running.items())
+        if not version or series(version) < _oldest_series(wanted)
+    ]
+    if older:
+        raise FailedPrecondition(
+            f"Shoal {wanted.version} is too far from the version that runs on"
+            f" {', '.join(older)}: {ways_to_upgrade(wanted)}"
+        )
 
 
 def check_step(present: Release, wanted: Release) -> None:
     """Raise FailedPrecondition unless a host may switch between these releases."""
-    if steps := " and then to ".join(downgrade_steps(present.version, wanted.version)):
-        advice = f"it would refuse to start, so downgrade all nodes to {steps} first"
-    elif work_together(present, wanted):
+    if work_together(present, wanted):
         return
-    elif series(wanted.version) < series(present.version):
+    if series(wanted.version) < series(present.version):
         advice = f"it can be downgraded only as far as {_series_text(_oldest_series(present))}"
     else:
         advice = f"install {_series_text(_oldest_series(wanted))} on all nodes first"
@@ -180,19 +177,10 @@ def check_peer(present: Release, wanted: Release, peer: str, peer_version: str) 
     comes_closer = low <= series(wanted.version) <= high
     of_peer = present if low == high else Release(peer_version)
     if not comes_closer and not work_together(wanted, of_peer):
+        check_none_too_old({peer: peer_version}, wanted)
         raise FailedPrecondition(
             f"Shoal {wanted.version} is too far from {peer_version}, which {peer} runs: install"
             f" {present.version} on all nodes first"
-        )
-
-
-def check_has_mesh(version: str) -> None:
-    """Raise FailedPrecondition if a version cannot run a host of a WireGuard mesh."""
-    # COMPAT(peer 0.2): Versions before 0.3 have no mesh.
-    if series(version) < (0, 3):
-        raise FailedPrecondition(
-            f"this host reaches its cluster through a WireGuard mesh, which Shoal {version}"
-            " does not support: keep 0.3 or later, or run `docker swarm leave` here first"
         )
 
 

@@ -11,8 +11,9 @@ from typing import Any
 from typing_extensions import override
 
 from shoal.common.clock import monotonic
+from shoal.common.cluster.release_check import check_release
 from shoal.common.host.config import DEFAULT_FILE, HostConfig, load_config, setting_descriptions
-from shoal.common.host.release_files import REFUSED_STATUS, check_release
+from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.common.log import set_up_logging
 from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.processes import Programs

@@ -18,6 +18,7 @@ from agent.cluster.tasks.task_journal import Entry, Journal
 from agent.cluster.tasks.worker import Worker
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.assignment import (
     AssignedTask,
     AssignedVolumes,
@@ -31,7 +32,6 @@ from shoal.model.assignment import (
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
-from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport, TakenPort
 from shoal.model.replication.records import AssignedReplication
 from shoal.model.shutdowns import MachineReport

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.model.nodes.release import OWN_RELEASE
+from shoal.common.this_release import OWN_RELEASE
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.upgrade.versions import FIRST, FOURTH, SECOND, THIRD, TODAY, Version

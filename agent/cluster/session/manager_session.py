@@ -19,11 +19,12 @@ from proto.convert import from_message, to_message
 from shoal.common.aio.stalls import awake_timeout, stalled_since
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
+from shoal.common.this_release import WAYS_TO_UPGRADE
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
-from shoal.model.releases import FIRST_VERSION
+from shoal.model.releases import is_too_old
 from shoal.model.shutdowns import MachineReport
 from shoal.model.volumes.locations import HostVolumes
 
@@ -171,8 +172,10 @@ class Session:
         answer = await self._stream.read()
         if answer.WhichOneof("said") != "welcome":
             raise Unavailable("the manager did not accept this node's session")
+        if not answer.welcome.version or is_too_old(answer.welcome.version):
+            raise Unavailable(f"the manager is too old for this node: {WAYS_TO_UPGRADE}")
         self._heartbeat = answer.welcome.heartbeat_ns / 1e9
-        self.manager_version = answer.welcome.version or FIRST_VERSION
+        self.manager_version = answer.welcome.version
         self._opened(answer.welcome.session_id)
 
     async def _read_ahead(self) -> None:
@@ -200,6 +203,8 @@ class Session:
                     self._reports.acknowledge(message.status_ack.sequence)
                 case "heartbeat_ack":
                     self.manager_clock = message.heartbeat_ack.time - monotonic()
+                case None:  # a message of a later version
+                    pass
 
     async def _apply_received(self) -> None:
         """Apply received assignments; when the stream ends, apply the rest and raise."""

@@ -9,6 +9,7 @@ from manager.monitoring.problems import (
     hosts,
     image_backups,
     ingress,
+    old_nodes,
     shutdowns,
     volume_backups,
     volumes,
@@ -64,6 +65,7 @@ from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
+from shoal.model.nodes.release import needs_upgrade
 from shoal.model.objects import Node
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
@@ -91,7 +93,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.quorum_problems(view, facts),
         *earlier_state(view, ahead, by_host),
         *(
-            hosts.lost_host(view, quorum, node, by_host[node.id], facts)
+            old_nodes.lost_node(view, quorum, node, by_host[node.id], facts)
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
@@ -148,9 +150,13 @@ def _absent_nodes(view: View) -> tuple[list[Node], list[Node], list[Node]]:
     ahead = nodes_ahead(view)
     refused = {node.id for node in ahead}
     others = [node for node in view.nodes() if node.id not in refused]
-    planned = [node for node in others if is_shutting_down(view, node.id)]
-    lost = [node for node in others if is_lost(node) and not is_shutting_down(view, node.id)]
+    planned = [node for node in others if _is_expected_back(view, node)]
+    lost = [node for node in others if is_lost(node) and not _is_expected_back(view, node)]
     return ahead, planned, lost
+
+
+def _is_expected_back(view: View, node: Node) -> bool:
+    return is_shutting_down(view, node.id) and not needs_upgrade(node.description)
 
 
 def _of_service(view: View, troubles: Sequence[Trouble], facts: Facts) -> Problem:
@@ -165,6 +171,7 @@ def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
     yield from missing_reports(view, facts, unreachable)
     yield from unsteady_leader(view, facts)
     yield from copied_nodes(view)
+    yield from old_nodes.connected_old_nodes(view)
     yield from cut_off_services(view)
     yield from failing_channels(view, facts)
 

@@ -20,11 +20,12 @@ from manager.store.kv import Status
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal.common.cluster.rpc import channel, unary
 from shoal.common.host.config import HostConfig
-from shoal.common.host.release_files import THIS_RELEASE, newest_format
+from shoal.common.host.release_files import newest_format
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity
-from shoal.model.errors import AlreadyExists, ClusterError, NotFound, Unavailable, Unimplemented
-from shoal.model.releases import Format, Release, compatible_version
+from shoal.common.this_release import THIS_RELEASE
+from shoal.model.errors import AlreadyExists, ClusterError, NotFound, Unavailable
+from shoal.model.releases import Format, Release
 
 _log = structlog.get_logger(__name__)
 
@@ -35,10 +36,11 @@ _START_AGAIN_SECONDS = 1.0
 
 
 def admit_request(peer_url: str, release: Release, newest: Format) -> members_pb2.AdmitRequest:
-    """Describe a joining manager to the managers of any version."""
+    """Describe a joining manager to the cluster's managers."""
     return members_pb2.AdmitRequest(
         peer_url=peer_url,
-        version=compatible_version(release),
+        # COMPAT(peer 0.7): It admits a caller without this field unchecked.
+        version=release.version,
         own_version=release.version,
         oldest_version=release.oldest,
         state_format=newest.state,
@@ -149,10 +151,6 @@ class RemoteMemberAPI:
                 continue  # without its etcd member, this manager has only stale state
             try:
                 return await ask(address)
-            except Unimplemented:
-                # COMPAT(peer 0.4): A manager before 0.5 lacks some calls, so the next one is
-                # asked.
-                last_error = last_error or Unavailable(f"{address} needs an upgrade of Shoal")
             except Unavailable as error:
                 _log.info(
                     "manager cannot help, trying the next", manager=address, reason=str(error)

@@ -24,13 +24,13 @@ from proto import members_pb2, members_pb2_grpc
 from shoal.common.clock import Clock
 from shoal.common.cluster.rpc import MANAGERS, Access
 from shoal.common.host.programs.etcd_known_bugs import find_version
-from shoal.common.host.release_files import THIS_RELEASE
 from shoal.common.pki.tls import peer_of_call
+from shoal.common.this_release import THIS_RELEASE
 from shoal.model.changes import Group, Update
 from shoal.model.errors import NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
-from shoal.model.releases import FIRST_VERSION, Format, Release, admission_refusal
+from shoal.model.releases import OLDEST_VERSION, Format, Release, admission_refusal
 from shoal.model.states import NodeRole
 from shoal.model.store_health import is_store_down
 
@@ -236,14 +236,11 @@ class MembersService(members_pb2_grpc.MembersServicer):
     async def _refusal(self, request: members_pb2.AdmitRequest) -> str:
         """Return why a joining manager's version cannot read the store, or ""."""
         risen = self._memory.format
-        if not request.version and risen == Format():
-            # COMPAT(peer 0.1): 0.1 sends no version, and can read any store whose format was
-            # never raised.
-            return ""
         stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
         newest = Format(request.state_format, tuple(request.etcd_version))
-        version = request.own_version or request.version or FIRST_VERSION
-        joining = Release(version, request.oldest_version)
+        if not request.own_version:
+            return f"the joining host runs a version before {OLDEST_VERSION}: upgrade it"
+        joining = Release(request.own_version, request.oldest_version)
         return admission_refusal(THIS_RELEASE, stored, joining, newest)
 
     async def _caller(self, context: Any) -> NodeID:

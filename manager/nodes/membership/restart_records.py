@@ -22,6 +22,7 @@ from manager.store.memory import Memory
 from shoal.common.aio.stalls import stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.changes import Change, Delete, Event, Update
+from shoal.model.nodes.release import needs_upgrade
 from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
@@ -31,6 +32,8 @@ SETTLE_SECONDS = 30.0
 
 
 def affects_restarts(event: Event, view: View) -> bool:
+    if isinstance(event.after, Node) and _awaits_upgrade(event.after):
+        return True
     return isinstance(event.object, NodeRestart) or bool(view.all_keyed(NodeRestart))
 
 
@@ -75,10 +78,11 @@ class RestartRecords:
         return (latest_due(view, node.lost_since) - self._clock.now()).total_seconds()
 
     def _presumed(self) -> Iterator[Change]:
-        if not may_miss_announcements(self._memory):
-            return
+        is_restarting_too = (
+            _has_answered if may_miss_announcements(self._memory) else _awaits_upgrade
+        )
         now = self._clock.now()
-        for node in filter(_has_answered, self._memory.nodes()):
+        for node in filter(is_restarting_too, self._memory.nodes()):
             if self._memory.keyed(NodeRestart, node.id) is None:
                 name = NodeRestart.id_for(node.id)
                 yield insert(
@@ -88,3 +92,8 @@ class RestartRecords:
 
 def _has_answered(node: Node) -> bool:
     return awaits_probe(node) and node.answered_at is not None
+
+
+def _awaits_upgrade(node: Node) -> bool:
+    """Whether a node was stopped with all others, and has not begun to skip versions yet."""
+    return _has_answered(node) and needs_upgrade(node.description)

@@ -27,7 +27,7 @@ from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.client.waiting import answer_within
 from shoal.cli.cluster.installation.checks import system_objections
-from shoal.cli.cluster.installation.host_facts import read_facts
+from shoal.cli.cluster.installation.host_facts import HostFacts, read_facts
 from shoal.cli.cluster.installation.installer import (
     Installer,
     Target,
@@ -43,8 +43,6 @@ from shoal.cli.cluster.upgrade_plan import (
     check_command,
     check_no_downgrade,
     check_quorum,
-    check_refusal,
-    downgrade_notes,
     upgrade_order,
 )
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
@@ -52,6 +50,7 @@ from shoal.cli.ingress.upgrade import print_upgrade_hint
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.common.host.release_files import REFUSED_STATUS
+from shoal.common.this_release import WAYS_TO_UPGRADE
 from shoal.model.api.packages import HostPackages
 from shoal.model.api.routes.shoal_routes import (
     HOST_PACKAGE_LIST,
@@ -60,7 +59,12 @@ from shoal.model.api.routes.shoal_routes import (
 )
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 from shoal.model.ingress.api import IngressStatus
-from shoal.model.releases import Release, UpgradeStatus
+from shoal.model.releases import (
+    Release,
+    UpgradeStatus,
+    check_none_too_old,
+    is_too_old,
+)
 
 _HEALTH_SECONDS = 180
 _REMEDY = "The upgrade stops here. See `journalctl -u shoal` there, then run it again."
@@ -142,13 +146,12 @@ class _Upgrade:
         """Check all hosts, and ask each which node it is.
 
         Hosts on which Shoal is stopped or crashing are upgraded now: the quorum may need them.
+        Workers come first, because a quorum would move the tasks of those that stay stopped.
         """
         check = partial(self._check, may_downgrade=may_downgrade)
         self._targets = await self._progress.on_each(hosts, check)
-        present = {target.facts.shoal_version for target in self._targets}
-        for note in downgrade_notes(present, self._source.version):
-            self._progress.display.note(printable(note))
         stopped = [target for target in self._targets if not target.facts.is_running]
+        stopped.sort(key=lambda target: target.facts.has_store)
         await self._deliver(stopped, keepers=[])
         for target in stopped:
             with self._progress.about(target.name):
@@ -209,13 +212,24 @@ class _Upgrade:
         if not self._installer.is_installed(target):
             for objection in system_objections(host.name, facts):
                 raise FailedPrecondition(objection.text)
-            present = facts.shoal_version
-            wanted = Release(self._source.version, self._source.oldest)
-            answer = await host.attempt(check_command(present, wanted), as_root=True)
-            if answer.status == REFUSED_STATUS:
-                check_refusal(present, wanted, printable(answer.errors.removeprefix("shoal: ")))
+            await self._check_step(host, facts)
         self._progress.step(host.name, "Checked", f"has Shoal {facts.shoal_version}")
         return target
+
+    async def _check_step(self, host: RemoteHost, facts: HostFacts) -> None:
+        """Raise if the host would refuse the version.
+
+        A version that is too old does not know that a stopped host may skip versions. The new
+        package makes the whole check before it switches.
+        """
+        wanted = Release(self._source.version, self._source.oldest)
+        if facts.shoal_version and is_too_old(facts.shoal_version):
+            if facts.is_running:
+                check_none_too_old({host.name: facts.shoal_version}, wanted)
+            return
+        answer = await host.attempt(check_command(wanted), as_root=True)
+        if answer.status == REFUSED_STATUS:
+            raise FailedPrecondition(printable(answer.errors.removeprefix("shoal: ")))
 
     async def _identify(self, target: Target) -> None:
         async def obstacle() -> str:
@@ -254,8 +268,7 @@ class _Upgrade:
             async with answer_within(target.name):
                 path = HOST_PACKAGE_LIST.path()
                 running = await self._clients[target.name].get(path, HostPackages)
-        except (NotFound, Unavailable):
-            # COMPAT(peer 0.2): 0.2 lacks the route.
+        except Unavailable:
             return False
         if target.status:
             return running.source == self._source.digest
@@ -287,8 +300,8 @@ async def _read_nodes(manager: Client) -> list[ClusterNode]:
             status = await manager.get(UPGRADE_STATUS.path(), UpgradeStatus)
     except NotFound as error:
         raise FailedPrecondition(
-            f"{manager.url} is not a manager with Shoal 0.2 or later. Name one with -H, or"
-            " install the package on each host yourself."
+            f"{manager.url} is not a manager of a supported version. Name one with -H. If the"
+            f" cluster is older, {WAYS_TO_UPGRADE}."
         ) from error
     ready = {node.id for node in listed if node.is_ready}
     leaders = {node.id for node in listed if node.manager_status and node.manager_status.leader}

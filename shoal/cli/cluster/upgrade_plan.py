@@ -1,19 +1,12 @@
 """Decides whether a cluster can be upgraded, and in which order. Pure."""
 
 import re
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Sequence
 
 from msgspec import Struct
 
 from shoal.model.errors import FailedPrecondition
-from shoal.model.released_errors import is_version_too_far
-from shoal.model.releases import (
-    Release,
-    accepts_only_neighbors,
-    check_step,
-    compatible_version,
-    downgrade_steps,
-)
+from shoal.model.releases import Release
 
 
 class ClusterNode(Struct, frozen=True, kw_only=True):
@@ -63,31 +56,10 @@ def check_no_downgrade(present: str, wanted: str) -> None:
         )
 
 
-def check_command(present: str, wanted: Release) -> tuple[str, ...]:
+def check_command(wanted: Release) -> tuple[str, ...]:
     """Return the command that asks a host's installed version about another one."""
-    if accepts_only_neighbors(present):
-        return "shoal", "upgrade", "check", compatible_version(wanted)
     flags = (f"--oldest={wanted.oldest}",) if wanted.oldest else ()
     return "shoal", "upgrade", "check", wanted.version, *flags
-
-
-def check_refusal(present: str, wanted: Release, refusal: str) -> None:
-    """Raise a host's refusal, unless it only assumed that the versions are too far apart."""
-    # COMPAT(peer 0.3): 0.2 and 0.3 apply their fixed rule to the other nodes too. `preinst` has
-    # the same exception.
-    if not (wanted.oldest and accepts_only_neighbors(present) and is_version_too_far(refusal)):
-        raise FailedPrecondition(refusal)
-    check_step(Release(present), wanted)
-
-
-def downgrade_notes(present: Iterable[str], wanted: str) -> list[str]:
-    """Describe the way back to those of the hosts' versions that have no direct one."""
-    return [
-        f"Shoal {version} does not start after {wanted}: to return to it, you would have to"
-        f" downgrade to {' and then to '.join(steps)} first."
-        for version in sorted(filter(accepts_only_neighbors, present))
-        if (steps := downgrade_steps(wanted, version))
-    ]
 
 
 def _release(version: str) -> list[int]:

@@ -22,7 +22,7 @@ from shoal.common.host.own_files import ROOT, is_checkout, source_digest
 from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.common.host.service.package_builds import PACKAGE_HOME, WATCH_UNIT
 from shoal.model.api.packages import package_name
-from shoal.model.releases import OLDEST_VERSION, STATE_FORMAT, Release, compatible_version
+from shoal.model.releases import OLDEST_VERSION, STATE_FORMAT, Release, ways_to_upgrade
 
 _ENVIRONMENT = PACKAGE_HOME / "environment"
 _DOCS = Path("/usr/share/doc/shoal")
@@ -90,7 +90,7 @@ def build_package(wheel: Path, architecture: str, compression: str) -> Path:
             "SIZE": sum(file.stat().st_size // 1024 + 1 for file in _files(tree)),
             "FORMAT": STATE_FORMAT,
             "OLDEST": OLDEST_VERSION,
-            "COMPATIBLE": compatible_version(Release(version, OLDEST_VERSION)),
+            "WAYS": ways_to_upgrade(Release(version, OLDEST_VERSION)),
             "ETCD": ETCD,
             "REFUSED": REFUSED_STATUS,
         }

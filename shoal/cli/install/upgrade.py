@@ -12,25 +12,15 @@ from shoal.cli.client.selection import has_connection_flag
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.subcommands import add_command
 from shoal.cli.tables import add_json_argument, print_json, print_table
-from shoal.common.host.config import HostConfig, check_keys_known_to
-from shoal.common.host.mesh_file import check_mesh_known_to
-from shoal.common.host.release_files import (
-    REFUSED_STATUS,
-    THIS_RELEASE,
-    check_release,
-    load_last_start,
-)
-from shoal.common.host.service.systemd_unit import require_root, unit_config, unit_config_file
+from shoal.common.cluster.release_check import check_release
+from shoal.common.host.config import HostConfig
+from shoal.common.host.release_files import REFUSED_STATUS, load_last_start
+from shoal.common.host.service.systemd_unit import require_root, unit_config
+from shoal.common.this_release import THIS_RELEASE
 from shoal.model import releases
 from shoal.model.api.routes.shoal_routes import HOST_RELEASE, UPGRADE_STATUS
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.releases import (
-    Format,
-    HostRelease,
-    NodeRelease,
-    Release,
-    UpgradeStatus,
-)
+from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
+from shoal.model.releases import Format, HostRelease, NodeRelease, Release, UpgradeStatus
 
 _ASK_SECONDS = 30.0
 
@@ -66,12 +56,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def run(arguments: argparse.Namespace) -> int:
     if arguments.action == "check":
         return _check(arguments)
-    try:
-        return run_with_client(arguments, _finish if arguments.action == "finish" else _status)
-    except NotFound as error:
-        raise FailedPrecondition(
-            f"this manager runs an older Shoal: use a manager that runs {__version__}"
-        ) from error
+    return run_with_client(arguments, _finish if arguments.action == "finish" else _status)
 
 
 def check_host(
@@ -112,8 +97,6 @@ def _check(arguments: argparse.Namespace) -> int:
     etcd = releases.series(arguments.etcd) if arguments.etcd else ()
     try:
         check_host(unit_config(), wanted, Format(arguments.format, etcd))
-        check_keys_known_to(arguments.version, unit_config_file())
-        check_mesh_known_to(arguments.version, unit_config())
     except FailedPrecondition as error:
         print(f"shoal: {error}", file=sys.stderr)
         return REFUSED_STATUS

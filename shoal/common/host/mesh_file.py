@@ -13,7 +13,6 @@ from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import series
 
 
 def mesh_directory(config: HostConfig) -> Path:
@@ -53,16 +52,6 @@ def save_membership(config: HostConfig, membership: MeshMembership) -> None:
     """Save the membership; it is durable when this returns."""
     mesh_directory(config).mkdir(mode=0o700, exist_ok=True)
     replace_file(_file(config), msgspec.json.encode(membership))
-
-
-def check_mesh_known_to(version: str, config: HostConfig) -> None:
-    """Raise FailedPrecondition if that version would not set up this host's mesh."""
-    # COMPAT(peer 0.2): Versions before 0.3 have no mesh.
-    if series(version) < (0, 3) and _file(config).exists():
-        raise FailedPrecondition(
-            f"Shoal {version} has no mesh, so this node would lose its cluster: install it only"
-            " on a host that has left the cluster"
-        )
 
 
 def _file(config: HostConfig) -> Path:

@@ -13,25 +13,18 @@ import msgspec
 
 from shoal import __version__
 from shoal.common.host.config import HostConfig
-from shoal.common.host.etcd_programs import choose_etcd, is_etcd_configured
-from shoal.common.host.mesh_file import is_in_a_mesh
+from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
 from shoal.common.linux.synced_files import replace_file
-from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import (
     OLDEST_VERSION,
     STATE_FORMAT,
     Format,
     MemberFormat,
     Release,
-    check_format,
-    check_has_mesh,
-    check_step,
 )
 
 T = TypeVar("T")
-
-THIS_RELEASE = Release(__version__, OLDEST_VERSION)
 
 REFUSED_STATUS = os.EX_CONFIG
 """Exit status for an incompatible version, checked by the unit and the package's `preinst`."""
@@ -76,25 +69,6 @@ def save_member_format(config: HostConfig, member: MemberFormat) -> None:
 def newest_format(config: HostConfig) -> Format:
     """Return the newest format that this version can run on this host."""
     return Format(STATE_FORMAT, choose_etcd(config).version)
-
-
-def check_release(
-    config: HostConfig, release: Release = THIS_RELEASE, newest: Format | None = None
-) -> None:
-    """Raise FailedPrecondition if a version (default: this one) cannot start here."""
-    if not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):
-        raise FailedPrecondition(
-            f"the Python in {sys.base_prefix} was built for old kernels, as conda's is, and"
-            " cannot run a host: make its environment with `/usr/bin/python3 -m venv`"
-        )
-    if last := load_last_start(config):
-        check_step(last.release, release)
-    if is_in_a_mesh(config):
-        check_has_mesh(release.version)
-    if member := load_member_format(config.state):
-        newest = newest or newest_format(config)
-        known = Format(newest.state) if is_etcd_configured(config) else newest
-        check_format(release.version, known, member.current)
 
 
 def _member_path(state: str) -> Path:

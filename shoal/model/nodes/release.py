@@ -1,16 +1,26 @@
 """The version of Shoal that a node reports in its description. Pure."""
 
-from shoal import __version__
 from shoal.model.nodes.plugins import NOTE
-from shoal.model.objects import Node
+from shoal.model.objects import NodeDescription
+from shoal.model.releases import is_too_old
 
-_RELEASE = f"{NOTE}release"
-OWN_RELEASE = (_RELEASE, __version__)
-"""This version's entry in `EngineDescription.plugins`."""
+_CAPABILITIES = f"{NOTE}capabilities"
+RELEASE_ENTRY = f"{NOTE}release"
+"""The type of the entry in `EngineDescription.plugins` that has the version."""
 
 
-def reported_version(node: Node) -> str:
-    """Return the version that a node reported last, or "" if it was 0.7 or older."""
-    # COMPAT(peer 0.7): It reports no version.
-    entries = node.description.engine.plugins if node.description is not None else ()
-    return next((version for kind, version in entries if kind == _RELEASE), "")
+def reported_version(description: NodeDescription | None) -> str:
+    """Return the version in a node's description, or "" if it has none."""
+    entries = dict(description.engine.plugins) if description is not None else {}
+    # COMPAT(peer 0.7): It reports no version, but is the first to report this capability.
+    if RELEASE_ENTRY not in entries and "MOVE_PASSES" in entries.get(_CAPABILITIES, "").split():
+        return "0.7.0"
+    return entries.get(RELEASE_ENTRY, "")
+
+
+def needs_upgrade(description: NodeDescription | None) -> bool:
+    """Whether a description comes from an agent that is too old to run beside this version."""
+    if description is None or not description.engine.engine_version:
+        return False  # no agent has described the node yet
+    version = reported_version(description)
+    return not version or is_too_old(version)

@@ -27,10 +27,10 @@ from shoal import __version__
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Group, Update
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
-from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import EngineDescription
 from shoal.model.spec.cluster import OrchestrationConfig
 from shoal.model.spec.node import NodeSpec

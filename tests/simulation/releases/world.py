@@ -12,11 +12,11 @@ from typing_extensions import override
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from shoal import __version__
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ids import NodeID
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
-from shoal.model.nodes.release import OWN_RELEASE
 from shoal.model.objects import EngineDescription
 from tests.simulation.checks import LeaderWrites, TaskStates, UniqueResources
 from tests.simulation.components import REAL, Components

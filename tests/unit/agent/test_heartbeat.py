@@ -7,6 +7,7 @@ import pytest
 from agent.cluster.session.manager_session import Description, Session
 from agent.cluster.session.status_report import Reports
 from proto import dispatcher_pb2
+from shoal import __version__
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Unavailable
 
@@ -22,7 +23,9 @@ class Manager:
         self.silent = False
 
     def welcome(self, heartbeat: float) -> None:
-        welcome = dispatcher_pb2.Welcome(session_id="s", heartbeat_ns=int(heartbeat * 1e9))
+        welcome = dispatcher_pb2.Welcome(
+            session_id="s", heartbeat_ns=int(heartbeat * 1e9), version=__version__
+        )
         self.said.put_nowait(dispatcher_pb2.ManagerMessage(welcome=welcome))
 
     async def write(self, message: dispatcher_pb2.AgentMessage) -> None:

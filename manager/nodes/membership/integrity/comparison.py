@@ -78,10 +78,7 @@ class Comparison(Struct, frozen=True, kw_only=True):
 
 
 class Copies:
-    """Compares the copies. A voter that is down has no vote.
-
-    COMPAT(peer 0.4): A voter before 0.5 has none either.
-    """
+    """Compares the copies. A voter that is down has no vote."""
 
     def __init__(self, kv: HashedKV, me: NodeID, ask: AskPeer, origin: Origin) -> None:
         self._kv = kv

@@ -1,7 +1,7 @@
 """`shoal restart`: restarts this host's daemons, one manager at a time.
 
 `shoal.cli.__main__` imports it by name. It talks to the host's etcd member directly, because
-the daemons that it stops may predate the restart lock.
+it holds the restart lock while the daemons are stopped.
 """
 
 import argparse
@@ -17,10 +17,10 @@ from manager.nodes.membership.upgrade.restart_lock import RestartTurn
 from manager.store.etcd import connect
 from manager.store.kv import KV
 from shoal.common.aio.concurrent import first_error
+from shoal.common.cluster.release_check import check_release
 from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import is_locked
-from shoal.common.host.release_files import check_release
 from shoal.common.host.service.systemd_unit import (
     has_systemd,
     main_pid,

@@ -1,9 +1,6 @@
 """A lock (the "turn") that makes managers restart one at a time.
 
 The turn is a key under a lease, so it is released if a host loses power.
-
-COMPAT(peer 0.1): Only etcd and records of 0.1 are used, since the running managers may be of
-any version.
 """
 
 import asyncio

@@ -30,10 +30,11 @@ part identity; cat /proc/sys/kernel/random/boot_id; readlink /proc/self/ns/net
 part disk; df -Pk /var/lib/shoal || df -Pk /var/lib
 part memory; sed -n 's/^MemTotal: *\([0-9]*\) kB/\1/p' /proc/meminfo
 part version; shoal --version
-# While the agent keeps crashing, the socket answers with an error, or before 0.5 not at all.
+# While the agent keeps crashing, the socket answers with an error.
 part running; timeout 20 shoal dial-stdio ${1:+"$1"} && echo yes
 part problems; grep -h '' "$(dirname "${1:-/run/shoal/docker.sock}")"/problems/*.json
 part node; ls /var/lib/shoal/identity
+part member; ls /var/lib/shoal/etcd/data
 part swarm; ls /var/lib/docker/swarm/state.json
 part addresses; ip -o addr show scope global
 part listeners; ss -Hlntup
@@ -61,6 +62,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
         is_running: Shoal's agent accepts connections, and there is no `crash`.
         crash: the cause, if its agent or its manager keeps crashing.
         has_node_identity: its state directory has the certificate of a cluster's node.
+        has_store: its state directory has a manager's copy of the store.
         is_in_docker_swarm: its Docker Engine is a node of a swarm.
         addresses: the IP addresses of its interfaces.
         settings: the port settings that its host.toml has.
@@ -84,6 +86,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     is_running: bool = False
     crash: str = ""
     has_node_identity: bool = False
+    has_store: bool = False
     is_in_docker_swarm: bool = False
     addresses: tuple[str, ...] = ()
     settings: tuple[str, ...] = ()
@@ -127,6 +130,7 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         is_running=answers and not crash,
         crash=crash,
         has_node_identity=bool(line("node")),
+        has_store=bool(line("member")),
         is_in_docker_swarm=bool(line("swarm")),
         addresses=_addresses(parts.get("addresses", "")),
         settings=tuple(parts.get("settings", "").split()),

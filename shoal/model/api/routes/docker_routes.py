@@ -12,7 +12,9 @@ PING = Route(
     "GET", "/_ping", VIEWER, unmasked_for=VIEWER, read_only_socket=True, scope=Scope.OPEN
 )
 PING_HEAD = Route("HEAD", "/_ping", VIEWER, unmasked_for=VIEWER, scope=Scope.OPEN)
-VERSION = Route("GET", "/version", VIEWER, read_only_socket=True, scope=Scope.OPEN)
+VERSION = Route(
+    "GET", "/version", VIEWER, workers=True, read_only_socket=True, scope=Scope.OPEN
+)
 INFO = Route("GET", "/info", VIEWER, read_only_socket=True, scope=Scope.OPEN)
 EVENTS = Route("GET", "/events", VIEWER, read_only_socket=True, stream=True, scope=Scope.LIST)
 DISK_USAGE = Route("GET", "/system/df", VIEWER, unmasked_for=ADMIN, read_only_socket=True)

@@ -18,7 +18,8 @@ from shoal.common.host.config import HostConfig
 from shoal.model.assignment import Stamp
 from shoal.model.errors import AlreadyExists, Unavailable
 from shoal.model.node_identity import Machine, NodeHolder
-from shoal.model.objects import Node, NodeDescription, NodeReport
+from shoal.model.nodes.release import needs_upgrade
+from shoal.model.objects import EngineDescription, Node, NodeDescription, NodeReport
 from shoal.model.shutdowns import MachineReport, NodeShutdown
 from shoal.model.states import NodeState
 from shoal.model.stored_causes import Why
@@ -300,3 +301,28 @@ async def test_managers_agree_on_a_copy_until_it_is_gone(cure, monkeypatch) -> N
             await copies.reconcile()
         assert not list(copied_nodes(made.memory))
         assert await copies.reconcile() is None
+
+
+def described_by(*entries: tuple[str, str]) -> NodeReport:
+    engine = EngineDescription(engine_version="28.2.2", plugins=entries)
+    return NodeReport(description=NodeDescription(hostname="w1", engine=engine))
+
+
+@pytest.mark.looptime
+@pytest.mark.parametrize(
+    "entries", [(), (("shoal.capabilities", "INGRESS VOLUME_OPTIONS"),)], ids=["0.3", "0.6"]
+)
+async def test_agent_that_is_too_old_gets_no_session_until_its_upgrade(entries) -> None:
+    never = Stamp(incarnation=0, epoch=0, revision=0)
+    async with world(1, managers=1) as made:
+        await made.commit(Node(id="w1"))
+        (manager,) = made.managers.values()
+        with pytest.raises(Unavailable, match="Containers here keep running"):
+            await manager.sessions.register("w1", described_by(*entries), never)
+        await until(lambda: needs_upgrade(made.memory.node("w1").description))
+        assert not made.memory.node("w1").is_connected
+
+        of_last_release = described_by(("shoal.capabilities", "INGRESS MOVE_PASSES"))
+        await manager.sessions.register("w1", of_last_release, never)
+        await until(lambda: made.memory.node("w1").is_connected)
+        assert not needs_upgrade(made.memory.node("w1").description)

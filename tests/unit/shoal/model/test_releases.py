@@ -2,16 +2,10 @@
 
 import pytest
 
-from shoal.common.host.release_files import THIS_RELEASE
+from shoal.common.this_release import THIS_RELEASE
 from shoal.model import releases
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import (
-    Format,
-    MemberFormat,
-    NodeRelease,
-    Release,
-    upgrade_status,
-)
+from shoal.model.releases import Format, MemberFormat, NodeRelease, Release, upgrade_status
 
 OLD, NEW = Format(1, (3, 4)), Format(1, (3, 5))
 
@@ -21,44 +15,43 @@ def manager(name: str, version: str = "0.2.0", newest: Format | None = NEW) -> N
     return NodeRelease(id=name, hostname=name, is_manager=True, version=version, member=member)
 
 
-@pytest.mark.parametrize("earlier", ["0.1.0", "0.2.0", "0.3.0", "0.4.0"])
-def test_this_version_works_with_every_earlier_release(earlier: str) -> None:
-    assert releases.admission_refusal(THIS_RELEASE, OLD, Release(earlier), NEW) == ""
-    releases.check_step(Release(earlier), THIS_RELEASE)
-    releases.check_peer(Release("0.3.0"), THIS_RELEASE, "m1", earlier)
+BOTH_WAYS = r"upgrade all nodes to 0\.7 first, or stop Shoal on all hosts"
+LAST = Release("0.7.0", oldest="0.1.0")
 
 
-@pytest.mark.parametrize("version", ["0.9.0", "1.0.0"])
+def test_this_version_works_with_the_last_release() -> None:
+    assert releases.admission_refusal(THIS_RELEASE, OLD, LAST, NEW) == ""
+    releases.check_step(LAST, THIS_RELEASE)
+    releases.check_step(THIS_RELEASE, LAST)
+    releases.check_peer(LAST, THIS_RELEASE, "m1", "0.7.3")
+    releases.check_none_too_old({"m1": "0.7.0", "m2": THIS_RELEASE.version}, THIS_RELEASE)
+
+
+@pytest.mark.parametrize("earlier", ["0.1.0", "0.3.0", "0.6.9"])
+def test_this_version_does_not_run_beside_earlier_releases(earlier: str) -> None:
+    assert "too far" in releases.admission_refusal(THIS_RELEASE, OLD, Release(earlier), NEW)
+    with pytest.raises(FailedPrecondition, match=rf"on m1 \({earlier}\): {BOTH_WAYS}"):
+        releases.check_peer(LAST, THIS_RELEASE, "m1", earlier)
+    with pytest.raises(FailedPrecondition, match=r"downgraded only as far as 0\.7"):
+        releases.check_step(THIS_RELEASE, Release(earlier))
+
+
+def test_refusal_names_each_host_that_is_too_old() -> None:
+    running = {"w1": "", "m2": "0.7.0", "m1": "0.5.0"}
+    with pytest.raises(FailedPrecondition, match=r"on m1 \(0.5.0\), w1 \(an older version\):"):
+        releases.check_none_too_old(running, THIS_RELEASE)
+
+
+@pytest.mark.parametrize("version", ["0.11.0", "1.0.0"])
 def test_later_release_decides_whether_it_works_with_this_one(version: str) -> None:
-    later = Release(version, oldest="0.2.0")
+    later = Release(version, oldest="0.7.0")
     releases.check_step(THIS_RELEASE, later)
     releases.check_step(later, THIS_RELEASE)
-    releases.check_peer(THIS_RELEASE, later, "m1", "0.2.0")
+    releases.check_peer(THIS_RELEASE, later, "m1", "0.7.0")
     releases.check_peer(later, THIS_RELEASE, "m1", version)
     assert releases.admission_refusal(THIS_RELEASE, OLD, later, NEW) == ""
-    with pytest.raises(FailedPrecondition, match="which m1 runs"):
-        releases.check_peer(THIS_RELEASE, later, "m1", "0.1.0")
-    with pytest.raises(FailedPrecondition, match=r"install 0\.8 on all nodes first$"):
-        releases.check_step(THIS_RELEASE, Release(version, oldest="0.8.0"))
-
-
-@pytest.mark.parametrize(
-    ("wanted", "steps"),
-    [
-        ("0.2", "0.4.0 and then to 0.3.0"),
-        ("0.2.0", "0.4.0 and then to 0.3.0"),
-        ("0.3.1", "0.4.0"),
-    ],
-)
-def test_downgrade_to_0_2_or_0_3_names_each_step(wanted: str, steps: str) -> None:
-    with pytest.raises(FailedPrecondition, match=f"downgrade all nodes to {steps} first"):
-        releases.check_step(THIS_RELEASE, Release(wanted))
-
-
-@pytest.mark.parametrize("peer", ["0.1.0", "0.2.0", "0.3.0", THIS_RELEASE.version])
-def test_downgrade_to_0_4_is_allowed_beside_every_release(peer: str) -> None:
-    releases.check_step(THIS_RELEASE, Release("0.4.0"))
-    releases.check_peer(THIS_RELEASE, Release("0.4.0"), "m1", peer)
+    with pytest.raises(FailedPrecondition, match=r"install 0\.10 on all nodes first$"):
+        releases.check_step(THIS_RELEASE, Release(version, oldest="0.10.0"))
 
 
 @pytest.mark.parametrize("other", ["0.9.0", "0.9.7", "0.10.0", "0.8.3", "0.10.0~rc1"])
@@ -77,7 +70,7 @@ def test_unknown_release_may_not_skip_a_minor_version(wanted: str, advice: str) 
 
 def test_a_host_may_catch_up_but_not_run_ahead() -> None:
     releases.check_peer(Release("0.12.0"), Release("0.13.0"), "m1", "0.16.0")
-    with pytest.raises(FailedPrecondition, match="which m1 runs"):
+    with pytest.raises(FailedPrecondition, match=r"on m1 \(0\.12\.0\)"):
         releases.check_peer(Release("0.13.0"), Release("0.14.0"), "m1", "0.12.0")
 
 
@@ -108,5 +101,5 @@ def test_a_manager_joins_only_a_store_that_it_can_open() -> None:
     assert releases.admission_refusal(THIS_RELEASE, OLD, THIS_RELEASE, NEW) == ""
     assert "etcd 3.5" in releases.admission_refusal(THIS_RELEASE, NEW, THIS_RELEASE, OLD)
     assert "too far" in releases.admission_refusal(
-        THIS_RELEASE, NEW, Release("0.9.0", "0.8.0"), NEW
+        THIS_RELEASE, NEW, Release("0.10.0", "0.9.0"), NEW
     )

@@ -9,6 +9,7 @@ from agent.cluster.session.manager_session import Description, Session
 from agent.cluster.session.status_report import Reports
 from proto import dispatcher_pb2
 from proto.convert import to_message
+from shoal import __version__
 from shoal.model.assignment import AssignedTask, Assignments, Difference, Stamp
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ServiceID, TaskID
@@ -27,7 +28,9 @@ class Wire:
         )
         self.say(
             dispatcher_pb2.ManagerMessage(
-                welcome=dispatcher_pb2.Welcome(session_id="s", heartbeat_ns=10**9)
+                welcome=dispatcher_pb2.Welcome(
+                    session_id="s", heartbeat_ns=10**9, version=__version__
+                )
             )
         )
 
@@ -188,3 +191,14 @@ async def test_session_has_applied_only_once_the_network_follows_its_assignments
         session.wake()
         await until(lambda: session.has_applied, pause=0)
         running.cancel()
+
+
+@pytest.mark.parametrize("version", ["", "0.6.0"])
+async def test_agent_takes_no_assignments_from_a_manager_that_is_too_old(version: str) -> None:
+    wire, host = Wire(), Host()
+    await wire.read()  # this version's welcome
+    wire.say(dispatcher_pb2.ManagerMessage(welcome=dispatcher_pb2.Welcome(version=version)))
+    wire.assign(1, "t1")
+    with pytest.raises(Unavailable, match="the manager is too old"):
+        await Session(wire, host, Reports(), Description, lambda _: None, 5).run()
+    assert not host.begun.is_set()

@@ -84,3 +84,18 @@ def test_restarting_node_is_a_warning_that_names_the_limit_and_both_ways_on():
     assert "keeps its tasks for 5 minutes" in problem.reason
     assert "systemctl start shoal" in commands(problem)
     assert "shoal node drain host-w1" in commands(problem)
+
+
+def too_old(node):
+    engine = replace(node.description.engine, plugins=())
+    return replace(node, description=replace(node.description, engine=engine))
+
+
+@pytest.mark.parametrize("node", [DOWN, make_node("w1")], ids=["refused", "admitted"])
+def test_node_that_is_too_old_is_one_problem_whose_first_action_is_the_upgrade(node):
+    (problem,) = problems(make_cluster(), manager("m1"), too_old(node))
+    assert "needs an upgrade of Shoal" in problem.title
+    assert problem.actions[0].command == (
+        "ssh root@10.9.0.1 systemctl stop shoal && shoal cluster upgrade root@10.9.0.1"
+    )
+    assert "systemctl restart" not in commands(problem)

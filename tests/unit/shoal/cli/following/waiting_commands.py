@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from shoal import __version__
 from shoal.cli.apps.tasks.detached_run import _until_begun
 from shoal.cli.apps.tasks.forward import _Forwarder
 from shoal.cli.apps.tasks.live_replicas import best_replica, service_replicas
@@ -121,7 +122,7 @@ ROLLOUT = Lines([DeployEvent(notice="begun", is_stored=True), DeployEvent(verdic
 UNVERIFIED = Lines([ROLLOUT[0], DeployEvent(verdict=replace(VERDICT, is_verified=False))])
 ANY_COMMAND = {
     api.RUNNING_COPIES: [],
-    api.API_VERSIONS: ApiVersions(versions=(API_VERSION,), release="0.5.0"),
+    api.API_VERSIONS: ApiVersions(versions=(API_VERSION,), release=__version__),
     api.APP_INSPECT: SHOP,
     api.APP_LIST: [SHOP],
     api.APP_OTHER_FOLDERS: [],

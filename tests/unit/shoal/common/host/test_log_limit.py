@@ -6,10 +6,10 @@ import pytest
 
 from shoal.cli.doctor import storage
 from shoal.cli.doctor.finding import CheckedHost, Level
-from shoal.common.host.config import HostConfig, check_keys_known_to, load_config
+from shoal.common.host.config import HostConfig, load_config
 from shoal.common.host.log_limit import log_limit
 from shoal.common.host.new_host import record_new_host
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import InvalidArgument
 
 
 def started(state: Path, setting: str = "") -> HostConfig:
@@ -42,13 +42,3 @@ def test_invalid_size_is_refused(tmp_path: Path, size: str) -> None:
     (tmp_path / "host.toml").write_text(f'log_max_size = "{size}"')
     with pytest.raises(InvalidArgument, match=r"log_max_size .* at least 1m"):
         load_config(tmp_path / "host.toml", {})
-
-
-def test_downgrade_is_refused_while_host_toml_has_newer_keys(tmp_path: Path) -> None:
-    file = tmp_path / "host.toml"
-    file.write_text('store_quota = "8g"\n')
-    check_keys_known_to("0.2.0", file)
-    file.write_text('store_quota = "8g"\nlog_max_size = "1g"\n')
-    check_keys_known_to("0.3.0", file)
-    with pytest.raises(FailedPrecondition, match=r"remove log_max_size from .*host.toml"):
-        check_keys_known_to("0.2.0", file)

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from shoal.common.host.config import HostConfig
-from shoal.common.host.mesh_file import check_mesh_known_to, load_membership, save_membership
+from shoal.common.host.mesh_file import load_membership, save_membership
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.errors import FailedPrecondition
 from shoal.model.mesh import MeshTopology
@@ -21,12 +21,3 @@ def test_damaged_membership_names_the_repair(tmp_path: Path, content: bytes) -> 
     (tmp_path / "mesh" / "membership.json").write_bytes(content)
     with pytest.raises(FailedPrecondition, match="shoal node repair"):
         load_membership(config)
-
-
-def test_host_with_a_mesh_refuses_a_version_without_one(tmp_path: Path) -> None:
-    config = HostConfig(state=str(tmp_path))
-    check_mesh_known_to("0.2.0", config)
-    save_membership(config, MEMBERSHIP)
-    check_mesh_known_to("0.3.0", config)
-    with pytest.raises(FailedPrecondition, match="has no mesh"):
-        check_mesh_known_to("0.2.0", config)

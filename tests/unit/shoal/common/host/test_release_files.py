@@ -7,13 +7,9 @@ from pathlib import Path
 import pytest
 
 from shoal import __version__
+from shoal.common.cluster.release_check import check_release
 from shoal.common.host.config import HostConfig
-from shoal.common.host.release_files import (
-    REFUSED_STATUS,
-    check_release,
-    record_start,
-    save_member_format,
-)
+from shoal.common.host.release_files import REFUSED_STATUS, record_start, save_member_format
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import Format, MemberFormat
 
