@@ -11,7 +11,6 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from manager.access.control import AccessControl
 from manager.admission.deployer_write_checks import StoreLimits
@@ -215,7 +214,6 @@ class ManagerParts:
         self.git_sources: Sources | None = None
         """The controller of this manager's last term, for the handlers."""
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)
-        me = replace(me, runs_rollouts=True, runs_shutdowns=True)
         self._leadership = Leadership(
             kv, me, self._lead, env.is_listening, rng, self.steadiness
         )

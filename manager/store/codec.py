@@ -55,13 +55,10 @@ class TaskRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
 
 
 class RoutesRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """The subnets that a node's host has routes to, and its agent's capabilities.
-
-    COMPAT(peer 0.1): They are stored under a separate key, because a manager of 0.1 would drop
-    these unknown fields from the node's description.
-    """
+    """The subnets that a node's host has routes to."""
 
     routes: tuple[str, ...] = ()
+    # COMPAT(stored 0.7): Its records have this field, which nothing reads.
     shares_images: bool = False
 
 

@@ -369,9 +369,7 @@ class Memory(Tables):
             node = msgspec.structs.replace(node, session=session.record)
         routes = self._parts.get(keys.routes_key(identity))
         if routes is not None:
-            node = msgspec.structs.replace(
-                node, routes=routes.record.routes, shares_images=routes.record.shares_images
-            )
+            node = msgspec.structs.replace(node, routes=routes.record.routes)
         applied = self._parts.get(keys.applied_key(identity))
         if applied is not None:
             node = msgspec.structs.replace(node, applied=applied.record)

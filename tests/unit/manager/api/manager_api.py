@@ -233,7 +233,7 @@ async def _found(made: Manager) -> None:
 
 
 def _leader(node: NodeID) -> Put:
-    candidate = Candidate(node, "", runs_rollouts=True, runs_shutdowns=True)
+    candidate = Candidate(node, "")
     return Put(keys.LEADER_KEY, msgspec.json.encode(candidate))
 
 

@@ -260,7 +260,7 @@ async def test_nodes_may_report_before_a_new_leader_applies_a_timeout(shop):
     shop.manager.leading.cancel()
     await asyncio.sleep(600)
     await shop.manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
-    leader = encode(Candidate("m1", "", runs_rollouts=True))
+    leader = encode(Candidate("m1", ""))
     await shop.manager.kv.txn((), (Put(keys.LEADER_KEY, leader),))
     async with changing_leaders(shop, 60):
         (task,) = shop.memory.tasks_of_service(shop.service("web").id)
