@@ -29,7 +29,6 @@ from shoal.model.assignment import (
     NetworkEndpoint,
     Stamp,
 )
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
 from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport, TakenPort
@@ -45,7 +44,7 @@ from tests.simulation.virtual_time import VirtualClock
 
 CLUSTER = ClusterID("cluster")
 NO_STAMP = Entry().stamp
-_ENGINE = EngineDescription(plugins=(OWN_CAPABILITIES, OWN_RELEASE))
+_ENGINE = EngineDescription(plugins=(OWN_RELEASE,))
 
 
 class _MemoryJournal(Journal):

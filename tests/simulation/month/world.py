@@ -28,7 +28,6 @@ from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.this_release import OWN_RELEASE
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Group, Update
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import EngineDescription
@@ -161,7 +160,7 @@ class LastingWorld(World):
         engine = EngineDescription(
             engine_version=__version__,
             labels={CAPABLE_LABEL: "true"},
-            plugins=(OWN_CAPABILITIES, OWN_RELEASE),
+            plugins=(OWN_RELEASE,),
         )
         size, rng = Resources(nano_cpus=4 * 10**9, memory_bytes=8 << 30), self._new_rng()
         return Host(name, size, self.network, _behaviour, self, rng, self._group, engine=engine)

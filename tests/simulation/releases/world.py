@@ -13,7 +13,6 @@ from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from shoal import __version__
 from shoal.common.this_release import OWN_RELEASE
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ids import NodeID
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
@@ -96,7 +95,7 @@ class ReleaseWorld(World):
         engine = EngineDescription(
             engine_version=__version__,
             labels={CAPABLE_LABEL: "true"},
-            plugins=(OWN_CAPABILITIES, OWN_RELEASE),
+            plugins=(OWN_RELEASE,),
         )
         size, rng = host_size(self._rng), self._new_rng()
         containers = Containers(name, self.programs, self._behaviour, self.container_event)
