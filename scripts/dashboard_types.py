@@ -39,6 +39,7 @@ ROOTS = {
     "api.apps.review_apps": ("ReviewStatus",),
     "api.apps.history": ("JobRuns",),
     "api.apps.rollouts": ("RolloutStatus",),
+    "api.schedule_changes": ("ChangedSchedule", "ScheduleChange", "VolumeChange"),
     "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
     "api.usage": ("DiskReport", "LoadReport"),
     "api.volume_backups": (

@@ -55,6 +55,7 @@ from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
+from shoal.model.backups.former_retentions import FormerRetentions
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.backups.known_directories import KnownDirectories
@@ -129,7 +130,7 @@ _NOT_LOGGED = (
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
-    *(KnownDirectories, RepositorySizes),
+    *(KnownDirectories, RepositorySizes, FormerRetentions),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages),
     *(RolloutOrder, KeptNetworks),

@@ -58,6 +58,7 @@ from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
 from shoal.model.backups.backup_work import BackupWork
+from shoal.model.backups.former_retentions import FormerRetentions
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.backups.known_directories import KnownDirectories
@@ -294,6 +295,7 @@ KINDS = (
     Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
     Kind(PendingTakeOver, Owner.CLUSTER, Lifetime.CUSTOM),  # pending
     Kind(FormerSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(FormerRetentions, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(RequestedBackups, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageVerification, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(KnownDirectories, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled

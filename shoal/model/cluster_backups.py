@@ -5,6 +5,7 @@ from datetime import datetime
 
 import msgspec
 
+from shoal.model.api.repositories import Retention
 from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
@@ -42,10 +43,15 @@ class ScheduleSpec(SwarmJSON, frozen=True, kw_only=True):
 
 
 class ScheduleRequest(SwarmJSON, frozen=True, kw_only=True):
-    """The body of `POST /shoal/v1/backup/schedule`."""
+    """The body of `POST /shoal/v1/backup/schedule`.
+
+    Attributes:
+        delete_backups: consent to a retention that deletes more backups than the last one.
+    """
 
     spec: ScheduleSpec
     credentials: Credentials
+    delete_backups: bool = False
 
 
 class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -89,7 +95,10 @@ class ImageBackupStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class BackupStatus(FullJSON, frozen=True, kw_only=True):
-    """The response of `GET /shoal/v1/backup`. `overdue` and `paused` are messages, or empty."""
+    """The response of `GET /shoal/v1/backup`. `overdue` and `paused` are messages, or empty.
+
+    `keep` and `retention` are what a schedule gets if it names no others, also while it is off.
+    """
 
     schedule: ScheduleSpec | None = None
     due_at: datetime | None = None
@@ -100,6 +109,8 @@ class BackupStatus(FullJSON, frozen=True, kw_only=True):
     overdue: str = ""
     images: ImageBackupStatus | None = None
     paused: str = ""
+    keep: int | None = None
+    retention: Retention | None = None
 
 
 class Contents(FullJSON, frozen=True, kw_only=True):

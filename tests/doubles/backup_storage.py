@@ -57,6 +57,10 @@ class Repository:
 class Storage:
     def __init__(self) -> None:
         self.repositories = defaultdict(Repository)
+        self.file_times = []
+
+    async def times_at(self, _source):
+        return self.file_times
 
     @asynccontextmanager
     async def opened(self, _source, _mark):

@@ -1,18 +1,21 @@
 """Backups of the cluster: HTTP handlers over `manager.backup`."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from aiohttp import web
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.api.backend import Backend
+from manager.api.backups.consent import losses_under_old_leader, refuse
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import take_over
 from manager.backup.cluster.status import backup_status, begun_backup
 from manager.backup.settings import schedule
 from manager.backup.storage.passphrase_notes import what_opens_what
+from manager.backup.volumes.selection import deselect_volumes
 from manager.state.keyed_changes import put
 from manager.state.view import awaits_take_over
 from shoal.common.aio.late_imports import import_in_thread
@@ -68,14 +71,18 @@ class BackupHandlers:
         request = await call.body(ScheduleRequest)
         changes = await self._changes(call)
         schedule.check_request(self._memory, request, self._now())
+        change = ScheduleChange(delete_backups=request.delete_backups)
+        refuse(self._losses_under_old_leader(changes, request, change))
         needs_storage = (
             self._memory.all_keyed(VolumeSchedule)
             or changes.risk_of(request)
             or awaits_take_over(self._memory)
+            or changes.pruning_of(request, change).is_possible
         )
         if needs_storage and (relayed := await self._relay(call, request)) is not None:
             return relayed
         async with self._changing:
+            refuse(await changes.losses_of(request, change))
             await changes.set(request)
         return await self.status(call)
 
@@ -83,27 +90,47 @@ class BackupHandlers:
     async def change_schedule(self, call: Call) -> web.StreamResponse:
         change = await call.body(ScheduleChange)
         changes = await self._changes(call)
-        changes.request_for(change)  # refuses a bad request
-        if (relayed := await self._relay(call, change)) is not None:
+        request = changes.request_for(change)
+        losses = self._losses_under_old_leader(changes, request, change)
+        if losses and change.dry_run:
+            return self._changed(call, changes.risk_of(request), losses=losses)
+        refuse(losses)
+        # COMPAT(peer 0.7): Its leader takes the default for a schedule that was turned off.
+        relayed = await self._relay(call, replace(change, keep=request.spec.keep))
+        if relayed is not None:
             return relayed
         async with self._changing:
             request = changes.request_for(change)
             risk, notes = changes.risk_of(request), list[str]()
+            losses = await changes.losses_of(request, change)
             if change.dry_run:
-                return self._changed(call, risk)
-            if change.destination is None and change.credentials == Credentials():
-                await self._write(
-                    lambda: schedule.retime(self._memory, request.spec, self._now())
-                )
-            else:
-                await changes.set(request)
-            if (limit := change.verify_limit) is not None:
-                await self._write(
-                    lambda: schedule.limit_checks(self._memory, limit, self._now())
-                )
+                return self._changed(call, risk, losses=losses)
+            refuse(losses)
+            await self._store(changes, request, change)
             if change.confirmed and change.credentials.passphrase:
                 notes = await changes.confirm(change.credentials.passphrase)
             return self._changed(call, risk, *notes)
+
+    async def _store(
+        self, changes: "ScheduleChanges", request: ScheduleRequest, change: ScheduleChange
+    ) -> None:
+        view, now = self._memory, self._now
+        if change.no_volumes:
+            await self._write(lambda: deselect_volumes(view, now()))
+        retention = schedule.retention_after(view, request.spec.destination, change)
+        if change.destination is None and change.credentials == Credentials():
+            await self._write(lambda: schedule.retime(view, request.spec, now(), retention))
+        else:
+            is_named = change.destination is not None
+            await changes.set(request, retention=retention, accepts_place=is_named)
+        if (limit := change.verify_limit) is not None:
+            await self._write(lambda: schedule.limit_checks(view, limit, now()))
+
+    def _losses_under_old_leader(
+        self, changes: "ScheduleChanges", request: ScheduleRequest, change: ScheduleChange
+    ) -> list[str]:
+        pruning = changes.pruning_of(request, change)
+        return [] if change.delete_backups else losses_under_old_leader(self._backend, pruning)
 
     @handles(shoal_routes.BACKUP_REVOKE_PASSPHRASES)
     async def revoke_passphrases(self, call: Call) -> web.StreamResponse:
@@ -131,10 +158,14 @@ class BackupHandlers:
     async def _relay(self, call: Call, body: Struct | None) -> web.StreamResponse | None:
         return await relay_to_leader(self._backend, call, body)
 
-    def _changed(self, call: Call, risk: str, *notes: str) -> web.StreamResponse:
+    def _changed(
+        self, call: Call, risk: str, *notes: str, losses: Sequence[str] = ()
+    ) -> web.StreamResponse:
         status = backup_status(self._memory, self._now())
         notes += tuple(what_opens_what(self._memory))
-        return call.json(ChangedSchedule(status=status, risk=risk, notes=notes))
+        return call.json(
+            ChangedSchedule(status=status, risk=risk, notes=notes, losses=tuple(losses))
+        )
 
     @handles(shoal_routes.BACKUP_UNSCHEDULE)
     async def remove_schedule(self, call: Call) -> web.StreamResponse:

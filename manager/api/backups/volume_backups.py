@@ -4,13 +4,15 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from aiohttp import web
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from manager.api.backend import Backend
+from manager.api.backups.consent import losses_under_old_leader, refuse
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import restore_tests, take_over
 from manager.backup.definitions.status import definition_statuses, requesting
+from manager.backup.settings.pruning import Losses, pruning_of
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore import restore_plan, restore_requests, rights
 from manager.backup.volume_restore.clients import plan_clients
@@ -24,6 +26,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
+from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
 from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
@@ -33,6 +36,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Group
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
 
 
@@ -55,14 +59,26 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUPS_SELECT)
     async def select(self, call: Call) -> web.StreamResponse:
-        chosen = await call.body(VolumeSelection)
+        change = await call.body(VolumeChange)
         await self._backend.read(call)
-        selection.select_volumes(self._memory, chosen, self._now())  # refuses a bad request
-        if (relayed := await self._relay(call, chosen)) is not None:
+        view = self._memory
+        chosen = selection.selection_after(view, change)
+        (schedule,) = view.all_keyed(BackupSchedule)
+        spec = schedule.spec
+        pruning = pruning_of(view, spec.destination, spec.keep, chosen.retention)
+        if not change.delete_backups:
+            refuse(losses_under_old_leader(self._backend, pruning))
+        # COMPAT(peer 0.7): Its leader takes the defaults for what a request leaves out.
+        retention = RetentionChange(**asdict(chosen.retention))
+        whole = replace(change, apps=chosen.apps, retention=retention)
+        if (relayed := await self._relay(call, whole)) is not None:
             return relayed
         async with self._storages.open(None) as repositories:
             await repositories.check_passphrase()
-        await self._write(lambda: selection.select_volumes(self._memory, chosen, self._now()))
+        if not change.delete_backups and (source := self._storages.scheduled()) is not None:
+            losses = Losses(view, self._storages, self._backend.backups.times_at)
+            refuse(await losses.of(pruning, source, self._now()))
+        await self._write(lambda: selection.select_volumes(view, change, self._now()))
         return await self.status(call)
 
     @handles(shoal_routes.VOLUME_BACKUPS_OFF)

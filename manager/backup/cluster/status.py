@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from manager.backup.due import CLUSTER, due_at, next_time
 from manager.backup.images.status import image_status, verification_of
+from manager.backup.retentions import unchanged_keep, unchanged_retention
 from manager.backup.take_over import PAUSED, paused_place
 from manager.state.view import View
 from shoal.model.backups.image_backups import ImageBackup
@@ -61,7 +62,12 @@ def overdue(view: View, now: datetime) -> str:
 
 
 def backup_status(view: View, now: datetime) -> BackupStatus:
-    status = BackupStatus(overdue=overdue(view, now), images=image_status(view))
+    status = BackupStatus(
+        overdue=overdue(view, now),
+        images=image_status(view),
+        keep=unchanged_keep(view, None),
+        retention=unchanged_retention(view, None),
+    )
     if (last := _newest(view)) is not None:
         status = replace(status, last_at=last.updated_at, last_location=last.location)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:

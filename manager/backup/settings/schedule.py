@@ -5,24 +5,30 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.backup import retentions
 from manager.backup.cluster.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, protection_changed, requesting_all
 from manager.orchestration.services.cron_jobs import why_no_schedule
-from manager.state.keyed_changes import edit, put
+from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
+from shoal.model.api.repositories import Retention, check_retention
+from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backups.app_definitions import DefinitionBackup
+from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.backups.known_directories import KnownDirectories
 from shoal.model.backups.take_over import PENDING, PendingTakeOver, TakenOver
 from shoal.model.backups.verification import RepositorySizes, VerificationLimit
-from shoal.model.changes import Delete, Group, Update
+from shoal.model.backups.volume_backups import VolumeSchedule
+from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.cluster_backups import (
     SCHEDULED,
     BackupSchedule,
     Credentials,
     Destination,
+    LastBackup,
     ScheduleRequest,
     ScheduleSpec,
 )
@@ -37,20 +43,50 @@ _MAX_VERIFY_LIMIT = 1 << 50
 _MAX_REQUEST_BYTES = 512 << 10
 
 
-def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: datetime) -> Group:
-    """Store a schedule. The first backup is due now, to reveal a bad destination."""
+def set_schedule(
+    view: View,
+    request: ScheduleRequest,
+    sealer: Sealer,
+    now: datetime,
+    *,
+    retention: Retention | None = None,
+    accepts_place: bool = True,
+) -> Group:
+    """Store a schedule. The first backup is due now, to reveal a bad destination.
+
+    `retention` is that of the volumes, if it changes too. Only a user who has named the
+    destination `accepts_place`: otherwise it must still be the one with the earlier backups.
+    """
     check_request(view, request, now)
     identity = BackupSchedule.id_for(SCHEDULED)
     sealed = sealer.seal(msgspec.json.encode(request.credentials), identity)
+    before = view.keyed(BackupSchedule, SCHEDULED)
     schedule = BackupSchedule(
         id=identity,
-        created_at=now,
+        created_at=now if accepts_place or before is None else before.created_at,
         updated_at=now,
         spec=request.spec,
         sealed=sealed,
         due_at=now,
     )
-    return Group((put(view, schedule), *requesting_all(view, now)), "schedule set")
+    has_moved = before is not None and before.spec.destination != request.spec.destination
+    former = retentions.remembering(view) if has_moved else ()
+    requests = requesting_all(view, now, retention)
+    return Group((put(view, schedule), *requests, *former), "schedule set")
+
+
+def forgetting_results(view: View) -> list[Change]:
+    """Return the changes that keep one destination's results from being shown for the next.
+
+    The results of volumes and of checks name their destination themselves.
+    """
+    changes = [*delete(view, LastBackup, SCHEDULED)]
+    for images in view.all_keyed(ImageBackup):
+        unsaved = tuple(sorted({*images.stored, *images.unsaved}))
+        changes.append(Update(replace(images, stored=(), unsaved=unsaved, error="")))
+    definitions = view.all_keyed(DefinitionBackup)
+    changes += (Update(replace(record, saved_at=None)) for record in definitions)
+    return changes
 
 
 def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> ScheduleRequest:
@@ -64,7 +100,8 @@ def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> S
     if before is None or stored is None:
         if change.cron is None or change.destination is None:
             raise NotFound(NO_SCHEDULE)
-        spec = ScheduleSpec(cron=change.cron, destination=change.destination, keep=DEFAULT_KEEP)
+        keep = retentions.unchanged_keep(view, change.destination)
+        spec = ScheduleSpec(cron=change.cron, destination=change.destination, keep=keep)
         credentials = change.credentials
     else:
         access = _access(stored, change)
@@ -74,6 +111,20 @@ def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> S
     if change.keep is not None:
         spec = replace(spec, keep=change.keep)
     return ScheduleRequest(spec=spec, credentials=credentials)
+
+
+def retention_after(
+    view: View, destination: Destination, change: ScheduleChange
+) -> Retention | None:
+    """Return the retention of volumes after a change; None if none will be backed up."""
+    if change.no_volumes and change.retention is not None:
+        raise InvalidArgument("a retention cannot go with NoVolumes", field="Retention")
+    retention = retentions.unchanged_retention(view, destination)
+    if change.retention is None:
+        return retention if view.all_keyed(VolumeSchedule) and not change.no_volumes else None
+    retention = change.retention.applied_to(retention)
+    check_retention(retention)
+    return retention
 
 
 def _access(stored: BackupSource, change: ScheduleChange) -> BackupSource:
@@ -90,14 +141,19 @@ def _access(stored: BackupSource, change: ScheduleChange) -> BackupSource:
     return BackupSource(destination=new, credentials=replace(given, passphrase=passphrase))
 
 
-def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
-    """Change the time and the number of files to keep. A change is backed up at once."""
+def retime(
+    view: View, spec: ScheduleSpec, now: datetime, retention: Retention | None = None
+) -> Group:
+    """Change the time and what is kept. A change is backed up at once."""
     if (before := view.keyed(BackupSchedule, SCHEDULED)) is None:
         raise NotFound(NO_SCHEDULE)
     spec = replace(before.spec, cron=spec.cron, keep=spec.keep)
-    due = before.due_at if spec == before.spec else min(before.due_at, now)
+    volumes = view.keyed(VolumeSchedule, SCHEDULED)
+    is_new_retention = volumes is not None and retention not in (None, volumes.retention)
+    requests = requesting_all(view, now, retention) if is_new_retention else ()
+    due = before.due_at if spec == before.spec and not requests else min(before.due_at, now)
     changed = replace(before, spec=spec, due_at=due, updated_at=now)
-    return Group((Update(changed),), "schedule changed")
+    return Group((Update(changed), *requests), "schedule changed")
 
 
 def limit_checks(view: View, daily_bytes: int, now: datetime) -> Group:
@@ -109,7 +165,12 @@ def remove_schedule(view: View) -> Group:
     kinds = (BackupSchedule, KnownDirectories, RepositorySizes, VerificationLimit)
     records = [record for kind in kinds for record in view.all_keyed(kind)]
     return Group(
-        (*map(Delete, records), *deselecting(view), *noting_places(view, None)),
+        (
+            *map(Delete, records),
+            *deselecting(view),
+            *noting_places(view, None),
+            *retentions.remembering(view),
+        ),
         "schedule removed",
     )
 

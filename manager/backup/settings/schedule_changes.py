@@ -1,10 +1,12 @@
 """Stores a backup schedule, and keeps the repositories' keys in step with its passphrase."""
 
-from collections.abc import Awaitable, Callable, Sequence
-from datetime import datetime
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
 
 from manager.backup import take_over
 from manager.backup.settings import schedule
+from manager.backup.settings.pruning import Losses, Pruning, TimesAt, pruning_of
 from manager.backup.storage import passphrases
 from manager.backup.storage.passphrase_notes import old_passphrases, revocation_notes
 from manager.backup.storage_names import storage_name
@@ -12,6 +14,7 @@ from manager.backup.volumes.selection import protection_changed
 from manager.backup.volumes.storages import OpenVolumes, Storages
 from manager.operations.operations import Operations
 from shoal.common.clock import Clock
+from shoal.model.api.repositories import Retention
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.image_backups import ImageBackup
@@ -21,9 +24,6 @@ from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Delete, Group
 from shoal.model.cluster_backups import ScheduleRequest
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
-
-TimesAt = Callable[[BackupSource], Awaitable[Sequence[datetime]]]
-"""Returns the times of the cluster's backup files at a place."""
 
 
 class ScheduleChanges:
@@ -54,6 +54,25 @@ class ScheduleChanges:
     def risk_of(self, request: ScheduleRequest) -> str:
         return passphrases.risk_of(self._replaced_by(_source(request)), _source(request))
 
+    def pruning_of(self, request: ScheduleRequest, change: ScheduleChange) -> Pruning:
+        """Return how the `request` that results from a change may delete more backups."""
+        destination = request.spec.destination
+        retention = schedule.retention_after(self._view, destination, change)
+        return pruning_of(self._view, destination, request.spec.keep, retention)
+
+    async def losses_of(self, request: ScheduleRequest, change: ScheduleChange) -> list[str]:
+        """Describe the backups that a change would delete without consent."""
+        if change.delete_backups:
+            return []
+        source = _source(request)
+        old = self._replaced_by(source)
+        if old and storage_name(old.destination) == storage_name(source.destination):
+            # Another passphrase opens the repositories only after the change.
+            credentials = replace(source.credentials, passphrase=old.credentials.passphrase)
+            source = replace(source, credentials=credentials)
+        losses = Losses(self._view, self._storages, self._times_at)
+        return await losses.of(self.pruning_of(request, change), source, self._now())
+
     def _replaced_by(self, new: BackupSource) -> BackupSource | None:
         """Return the schedule; without one, that which was turned off at the same place."""
         present = self._storages.scheduled()
@@ -79,7 +98,13 @@ class ScheduleChanges:
         except ClusterError as error:
             return [f"it is not known whether the old cluster still writes to {place}: {error}"]
 
-    async def set(self, request: ScheduleRequest) -> None:
+    async def set(
+        self,
+        request: ScheduleRequest,
+        *,
+        retention: Retention | None = None,
+        accepts_place: bool = True,
+    ) -> None:
         """Store a schedule. The passphrase that it replaces still opens what it did."""
         view, new = self._view, _source(request)
         if self._storages.scheduled() is None:
@@ -91,14 +116,30 @@ class ScheduleChanges:
 
         def decide() -> Group:
             old, now = self._replaced_by(new), self._now()
-            group = schedule.set_schedule(view, request, self._sealer, now)
+            group = schedule.set_schedule(
+                view,
+                request,
+                self._sealer,
+                now,
+                retention=retention,
+                accepts_place=accepts_place,
+            )
             noted = passphrases.remembering(view, self._sealer, old, new, now)
             places = take_over.noting_places(view, unused)
             former = map(Delete, view.all_keyed(FormerSchedule))
-            return Group((*group.changes, *noted, *places, *former), group.reason)
+            # Until a take-over, a place with backups may be the old one under another name.
+            is_other = self._moves_to(new) and (
+                unused or not take_over.is_read_only(view, new.destination)
+            )
+            results = schedule.forgetting_results(view) if is_other else ()
+            return Group((*group.changes, *noted, *places, *former, *results), group.reason)
 
         await self._write(decide)
         await self._revoke(passphrases.surplus(view))
+
+    def _moves_to(self, new: BackupSource) -> bool:
+        old = self._replaced_by(new)
+        return old is None or storage_name(old.destination) != storage_name(new.destination)
 
     async def _add_to_former_repositories(self, new: BackupSource) -> None:
         if (old := self._replaced_by(new)) is not None and passphrases.risk_of(old, new):

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.backup.due import UPKEEP, due_at, next_time
 from manager.backup.storage.checks import Checks
+from manager.backup.storage.repositories import Repositories
 from manager.backup.storage.repository import Repository
 from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.storage.verification_rounds import bytes_per_check, noting_size
@@ -53,7 +54,7 @@ from shoal.common.aio.copy_watch import CopyWatch, begin_counting, unmeasured
 from shoal.common.backup.restic import Snapshot
 from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import monotonic
-from shoal.model.backups.restore_tests import BackupDoubt
+from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.backups.take_over import TakenOver
 from shoal.model.backups.volume_backups import (
     DUMP,
@@ -148,6 +149,7 @@ class BackupJob:
             async with self._running(CopyKind.BACKUP):
                 await self._mark_storage()
                 async with self._tools.storages.open(None) as repositories:
+                    begun = await self._without_lost_results(repositories, begun)
                     repository = await repositories.open_or_create(self._volume.name)
                     if not is_saved:  # else the last leader was lost while it cleaned up
                         await self._back_up_or_make_room(repository, begun)
@@ -217,6 +219,21 @@ class BackupJob:
                 SCHEDULED,
                 lambda s: replace(s, mark=mark, marked_schedule=schedule.cluster.created_at),
             )
+
+    async def _without_lost_results(
+        self, repositories: Repositories, begun: VolumeBackupRecord
+    ) -> VolumeBackupRecord:
+        """Forget the backup and checks of a directory that an admin has replaced."""
+        view, key = self._tools.memory, self._volume.key
+        if not (is_requested(self._schedule, begun) and last_backup(view, self._volume)):
+            return begun
+        if self._volume.name in await repositories.volumes():
+            return begun
+        await self._tools.commit.write_decided(
+            "backups are gone", lambda: delete(view, RestoreTestRecord, key)
+        )
+        await self._store(last=None)
+        return replace(begun, last=None)
 
     async def _back_up_or_make_room(
         self, repository: Repository, begun: VolumeBackupRecord

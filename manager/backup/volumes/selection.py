@@ -6,11 +6,13 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.backup import retentions
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.state.keyed_changes import put
 from manager.state.view import View, is_review_app
-from shoal.model.api.repositories import check_retention
+from shoal.model.api.repositories import Retention, check_retention
+from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord, VolumeSchedule
 from shoal.model.changes import Change, Delete, Group, Update
@@ -22,17 +24,36 @@ MAX_APPS = 1000
 _APP = re.compile(r"\w[\w.-]{0,199}")
 
 
-def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Group:
-    """Store which apps the schedule covers. Their backups are due now.
-
-    The cluster's is due only after a change: each one pushes an earlier file out.
-    """
+def selection_after(view: View, change: VolumeChange) -> VolumeSelection:
+    """Complete a change with what it leaves out; raise if the result is not valid."""
+    schedule, before = (
+        view.keyed(BackupSchedule, SCHEDULED),
+        view.keyed(VolumeSchedule, SCHEDULED),
+    )
+    unchanged = retentions.unchanged_retention(
+        view, schedule.spec.destination if schedule else None
+    )
+    selection = VolumeSelection(
+        apps=before.apps if before and change.same_apps else change.apps,
+        retention=change.retention.applied_to(unchanged),
+    )
     check_selection(selection)
-    if view.keyed(BackupSchedule, SCHEDULED) is None:
+    if schedule is None:
         raise FailedPrecondition(
             "there is no backup schedule: set one with `shoal backup schedule WHEN --to"
             " PLACE --volumes`"
         )
+    if change.same_apps and before is None:
+        raise FailedPrecondition("no volumes are backed up any more: choose their apps again")
+    return selection
+
+
+def select_volumes(view: View, change: VolumeChange, now: datetime) -> Group:
+    """Store which apps the schedule covers. Their backups are due now.
+
+    The cluster's is due only after a change: each one pushes an earlier file out.
+    """
+    selection = selection_after(view, change)
     before = view.keyed(VolumeSchedule, SCHEDULED)
     served = [record.round for record in view.all_keyed(VolumeBackupRecord)]
     schedule = replace(
@@ -73,17 +94,30 @@ def protection_changed(view: View, now: datetime) -> tuple[Change, ...]:
 
 def deselect_volumes(view: View, now: datetime) -> Group:
     changes = deselecting(view)
-    return Group(changes and (*changes, *protection_changed(view, now)), "volumes left out")
+    also = (*retentions.remembering(view), *protection_changed(view, now)) if changes else ()
+    return Group((*changes, *also), "volumes left out")
 
 
 def deselecting(view: View) -> tuple[Change, ...]:
     return tuple(map(Delete, view.all_keyed(VolumeSchedule)))
 
 
-def requesting_all(view: View, now: datetime) -> tuple[Change, ...]:
-    """Return the changes that make the backups of all scheduled volumes due."""
+def requesting_all(
+    view: View, now: datetime, retention: Retention | None = None
+) -> tuple[Change, ...]:
+    """Return the changes that make the backups of all scheduled volumes due.
+
+    With a `retention`, these backups are the first to use it.
+    """
     return tuple(
-        Update(replace(schedule, round=schedule.round + 1, updated_at=now))
+        Update(
+            replace(
+                schedule,
+                round=schedule.round + 1,
+                updated_at=now,
+                retention=retention or schedule.retention,
+            )
+        )
         for schedule in view.all_keyed(VolumeSchedule)
     )
 

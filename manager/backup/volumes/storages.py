@@ -86,7 +86,7 @@ class Storages:
             if source is not None and not names:
                 raise NotFound(f"{source.destination.location} has no backups of volumes")
             likely = {name for name in names if name in own or name.startswith(f"{app}_")}
-            found, errors = await _read(repositories, likely if is_deployed else names)
+            found, errors = await read_snapshots(repositories, likely if is_deployed else names)
         # An unreadable repository of another app does not matter, unless none can be read.
         needed = own if is_deployed else likely
         for name, error in errors.items():
@@ -101,15 +101,18 @@ async def read_saved(
     repositories: Repositories, app: str, volumes: Collection[str]
 ) -> list[Saved]:
     """Raise if any of the volumes' repositories exists and cannot be read."""
-    found, errors = await _read(repositories, set(await repositories.volumes()) & set(volumes))
+    found, errors = await read_snapshots(
+        repositories, set(await repositories.volumes()) & set(volumes)
+    )
     if errors:
         raise errors[min(errors)]
     return [entry for name in sorted(found) for entry in saved_of_app(app, name, found[name])]
 
 
-async def _read(
+async def read_snapshots(
     repositories: Repositories, names: Iterable[str]
 ) -> tuple[dict[str, list[Snapshot]], dict[str, ClusterError]]:
+    """Return the snapshots of the repositories that can be read, and the others' errors."""
     found: dict[str, list[Snapshot]] = {}
     errors: dict[str, ClusterError] = {}
     turns = asyncio.Semaphore(_READ_AT_ONCE)

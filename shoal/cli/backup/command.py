@@ -169,14 +169,16 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     await volume_schedule.offer(client, arguments)
     selection = await volume_schedule.selection(client, arguments)
-    change = await schedule_change.confirmed_change(client, arguments)
-    if arguments.no_volumes:
+    retention = selection.retention if selection is not None else None
+    change = await schedule_change.confirmed_change(client, arguments, retention)
+    if arguments.no_volumes:  # COMPAT(peer 0.7): Its manager ignores `no_volumes`.
         await volume_schedule.apply(client, None)
-    with reminding("Still waiting for the leader to check the destination"):
+    with reminding(schedule_change.CHECKING):
         status = await schedule_change.apply(client, change)
     if selection is not None:
+        confirmed = msgspec.structs.replace(selection, delete_backups=change.delete_backups)
         await write_rest(
-            lambda: volume_schedule.apply(client, selection),
+            lambda: volume_schedule.apply(client, confirmed),
             "The schedule is stored, but its volumes may not be",
         )
         status = await _progress(client)  # the selection has made another backup due
@@ -185,7 +187,9 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _select_volumes(client: Client, arguments: argparse.Namespace) -> int:
     selection = await volume_schedule.selection(client, arguments)
-    with reminding("Still waiting for the leader to check the destination"):
+    if selection is not None:
+        selection = await schedule_change.confirmed_selection(client, arguments, selection)
+    with reminding(schedule_change.CHECKING):
         await volume_schedule.apply(client, selection)
     return await _wait_for_backup(client, await _progress(client))
 
@@ -218,7 +222,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
         return _print(status, volumes)
     print_json(msgspec.to_builtins(status) | {"Volumes": volumes})
     has_failed = status.overdue or status.paused or (status.images and status.images.error)
-    return 1 if has_failed or (volumes and failing(volumes.volumes)) else 0
+    return 1 if has_failed or failing(volumes.volumes) else 0
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
@@ -227,7 +231,7 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
     return 0
 
 
-def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
+def _print(status: BackupStatus, volumes: VolumeBackupStatus) -> int:
     if (spec := status.schedule) is None:
         print("Schedule: none")
     else:
@@ -240,12 +244,10 @@ def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
         where = status.last_location or "by hand"
         print(f"Last:     {status.last_at:%Y-%m-%d %H:%M:%S} UTC, {where}")
     image_status.print_images(status.images)
-    if volumes is not None:
-        print_status(volumes)
+    print_status(volumes)
     if status.overdue or status.paused:
         raise FailedPrecondition(status.overdue or status.paused)
     image_status.check_images(status.images)
-    if volumes is not None:
-        check_volumes(volumes.volumes)
-        check_definitions(volumes)
+    check_volumes(volumes.volumes)
+    check_definitions(volumes)
     return 0

@@ -5,27 +5,34 @@ import os
 import sys
 from contextlib import suppress
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from shoal.cli.backup import files
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.backup.volume_schedule import cluster_status
+from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
-from shoal.cli.client.version_check import require_release
+from shoal.cli.client.waiting import reminding
 from shoal.cli.confirmation import confirm, confirm_deletion, has_terminal
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import (
     BACKUP_REVOKE_PASSPHRASES,
-    BACKUP_SCHEDULE,
     BACKUP_SCHEDULE_CHANGE,
     BACKUP_STATUS,
     BACKUP_UNSCHEDULE,
 )
-from shoal.model.api.schedule_changes import DEFAULT_KEEP, ChangedSchedule, ScheduleChange
+from shoal.model.api.schedule_changes import (
+    ChangedSchedule,
+    RetentionChange,
+    ScheduleChange,
+    VolumeChange,
+)
 from shoal.model.backups.passphrases import REVOKE_FLAG
 from shoal.model.backups.verification import DEFAULT_LIMIT
-from shoal.model.cluster_backups import BackupStatus, Credentials, ScheduleRequest, ScheduleSpec
-from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.cluster_backups import BackupStatus, Credentials
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.units import format_size, parse_size
+
+CHECKING = "Still waiting for the leader to check the destination"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -71,22 +78,20 @@ def read_passphrase(arguments: argparse.Namespace) -> int:
 
 
 async def _find_need(client: Client, arguments: argparse.Namespace) -> int:
-    """No passphrase is needed at the schedule's own place, if the manager can keep it."""
+    """No passphrase is needed at the schedule's own place."""
     present = (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule
     if present and present.destination.location.rstrip("/") == arguments.to.rstrip("/"):
-        try:
-            await _send(client, ScheduleChange(dry_run=True))
-        except UnknownRoute:
-            # COMPAT(peer 0.3): A manager before 0.4 cannot keep the passphrase.
-            return 0
         arguments.needs_passphrase = False
     return 0
 
 
-async def confirmed_change(client: Client, arguments: argparse.Namespace) -> ScheduleChange:
-    """Return the change that the arguments ask for. On a terminal, ask before a risky one."""
-    if arguments.verify_limit is not None:
-        await require_release(client, "0.7", "--verify-limit")
+async def confirmed_change(
+    client: Client, arguments: argparse.Namespace, retention: RetentionChange | None = None
+) -> ScheduleChange:
+    """Return the change that the arguments ask for. On a terminal, ask before a risky one.
+
+    `retention` is that of the volumes which the command selects.
+    """
     destination, credentials = None, Credentials(passphrase=arguments.passphrase)
     if arguments.to is not None:
         destination, credentials = files.access_to(arguments.to, arguments)
@@ -95,11 +100,6 @@ async def confirmed_change(client: Client, arguments: argparse.Namespace) -> Sch
             "Once they expire, backups fail: run this command again with permanent keys, and"
             " without that variable.",
         )
-    if arguments.keep is not None and has_terminal():
-        present = (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule
-        if present is not None and 0 < arguments.keep < present.keep:
-            older = f"the cluster's backups beyond the newest {arguments.keep}"
-            await confirm_deletion([older], is_confirmed=arguments.yes)
     change = ScheduleChange(
         cron=None if arguments.cron is None else arguments.cron.strip(),
         keep=arguments.keep,
@@ -107,49 +107,72 @@ async def confirmed_change(client: Client, arguments: argparse.Namespace) -> Sch
         credentials=credentials,
         confirmed=arguments.update_passphrase,
         verify_limit=arguments.verify_limit,
+        retention=retention,
+        no_volumes=arguments.no_volumes,
+        delete_backups=arguments.yes,
     )
-    try:
-        risk = (await _send(client, replace(change, dry_run=True))).risk
-    except UnknownRoute:
-        # COMPAT(peer 0.3): A manager before 0.4 cannot tell the risk.
-        risk = await _risk_with_older_manager(client, change)
-        if risk and not change.confirmed:
-            print(f"warning: {risk}", file=sys.stderr)
-        return change
-    if risk and not change.confirmed and has_terminal():
-        await confirm([f"warning: {risk}"], "Change the passphrase?")
-        return replace(change, confirmed=True)
-    return change
+    planned = await _plan(client, change)
+    if await _confirm_losses(client, change, planned):
+        change = replace(change, delete_backups=True)
+    if planned.risk and not change.confirmed and has_terminal():
+        await confirm([f"warning: {planned.risk}"], "Change the passphrase?")
+        change = replace(change, confirmed=True)
+    # A new destination must not meet the old retention. Else the selection stores the new one.
+    return change if destination is not None else replace(change, retention=None)
 
 
-async def _risk_with_older_manager(client: Client, change: ScheduleChange) -> str:
-    _whole_request(change)
-    if (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule is None:
-        return ""
-    return (
-        "a manager runs an older Shoal, which cannot compare passphrases. If this is another"
-        " one, it replaces the old one for all backups of volumes at the same place"
+async def confirmed_selection(
+    client: Client, arguments: argparse.Namespace, selection: VolumeChange
+) -> VolumeChange:
+    """Return a selection with the consent that its retention needs."""
+    change = ScheduleChange(retention=selection.retention)
+    is_confirmed = arguments.yes or await _confirm_losses(
+        client, change, await _plan(client, change)
     )
+    return replace(selection, delete_backups=is_confirmed)
 
 
-def _whole_request(change: ScheduleChange) -> ScheduleRequest:
-    if change.cron is None or change.destination is None:
+async def _plan(client: Client, change: ScheduleChange) -> ChangedSchedule:
+    with reminding(CHECKING):
+        return await _send(client, replace(change, dry_run=True))
+
+
+async def _confirm_losses(
+    client: Client, change: ScheduleChange, planned: ChangedSchedule
+) -> bool:
+    """Return whether there are losses that the user has agreed to. Raise without consent."""
+    if change.delete_backups:
+        return False
+    losses = planned.losses
+    if losses is None:
+        losses = await _losses_with_old_manager(client, change, planned.status)
+    if losses and not has_terminal():
         raise FailedPrecondition(
-            "a manager runs an older Shoal, which cannot change a part of the schedule: give"
-            " WHEN, --to and the passphrase, or upgrade it"
+            f"nothing was changed, because this deletes for good: {'; '.join(losses)}. To keep"
+            " them, give a higher --keep or --retention. To delete them, add --yes"
         )
-    keep = DEFAULT_KEEP if change.keep is None else change.keep
-    spec = ScheduleSpec(cron=change.cron, destination=change.destination, keep=keep)
-    return ScheduleRequest(spec=spec, credentials=change.credentials)
+    await confirm_deletion(losses, is_confirmed=False)
+    return bool(losses)
+
+
+async def _losses_with_old_manager(
+    client: Client, change: ScheduleChange, status: BackupStatus
+) -> tuple[str, ...]:
+    # COMPAT(peer 0.7): Its manager does not compare a retention with the last one.
+    losses = []
+    if status.schedule and change.keep is not None and change.keep < status.schedule.keep:
+        losses.append(f"the cluster's backups beyond the newest {change.keep}")
+    if change.retention and (present := (await cluster_status(client)).selection):
+        losses += (
+            f"{period} backups of volumes beyond the newest {count}"
+            for period, count in asdict(change.retention.applied_to(present.retention)).items()
+            if count < getattr(present.retention, period)
+        )
+    return tuple(losses)
 
 
 async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
-    try:
-        changed = await _send(client, change)
-    except UnknownRoute:
-        # COMPAT(peer 0.3): A manager before 0.4 takes only a whole schedule.
-        request = _whole_request(change)
-        return await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
+    changed = await _send(client, change)
     if changed.risk and not change.confirmed:
         print("warning: the passphrase has changed without confirmation.", file=sys.stderr)
     for note in changed.notes:
@@ -160,8 +183,7 @@ async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
 async def turn_off(client: Client) -> None:
     """Remove the schedule, and warn if that hides the problem of an unrevoked passphrase."""
     notes: tuple[str, ...] = ()
-    # COMPAT(peer 0.3): A manager before 0.4 refuses, as any does without a schedule.
-    with suppress(ClusterError):
+    with suppress(NotFound, InvalidArgument):  # there is no schedule, or no valid one
         notes = (await _send(client, ScheduleChange(dry_run=True))).notes
     await client.send("DELETE", BACKUP_UNSCHEDULE.path())
     if notes:

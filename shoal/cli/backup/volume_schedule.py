@@ -4,25 +4,25 @@ import argparse
 import re
 import sys
 
-from msgspec.structs import replace
+from msgspec.structs import asdict
 
 from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup.volume_status import (
     STATUS_COMMAND,
-    needing_volume_backups,
     wait_for_backups,
 )
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import add_yes_argument, confirm_deletion, has_terminal, is_wanted
+from shoal.cli.confirmation import add_yes_argument, has_terminal, is_wanted
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUPS_OFF,
     VOLUME_BACKUPS_SELECT,
     VOLUME_BACKUPS_STATUS,
 )
-from shoal.model.api.volume_backups import VolumeBackupStatus, VolumeSelection
+from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
+from shoal.model.api.volume_backups import VolumeBackupStatus
 from shoal.model.errors import InvalidArgument
 
 _PERIOD = re.compile(r"(hourly|daily|weekly|monthly)=([0-9]{1,9})")
@@ -46,7 +46,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=parse_retention,
         metavar="PERIOD=N,...",
         help="for how many hours, days, weeks and months a backup of each volume is kept"
-        " (default: hourly=24,daily=7,weekly=4,monthly=6); older ones are deleted",
+        " (default: as before, or hourly=24,daily=7,weekly=4,monthly=6); older ones are"
+        " deleted",
     )
     add_yes_argument(parser)
 
@@ -84,36 +85,32 @@ async def offer(client: Client, arguments: argparse.Namespace) -> None:
     """On a terminal, ask whether to add `--volumes` to a schedule that would have none."""
     if arguments.to is None or is_asked(arguments) or arguments.yes or not has_terminal():
         return
-    if (status := await cluster_status(client)) is None or status.selection is not None:
+    if (await cluster_status(client)).selection is not None:
         return
     lines = ["Without --volumes, this schedule saves no app's data."]
     if await is_wanted(lines, "Also back up the volumes of all apps?"):
         arguments.volumes = []
 
 
-async def selection(client: Client, arguments: argparse.Namespace) -> VolumeSelection | None:
-    """Return the present selection as the flags change it; None if they select nothing."""
+async def selection(client: Client, arguments: argparse.Namespace) -> VolumeChange | None:
+    """Return the change that the flags ask for; None if they select nothing."""
     if arguments.no_volumes and arguments.retention:
         raise InvalidArgument("--retention is for volumes, so it cannot go with --no-volumes")
     if arguments.volumes is None and not arguments.retention:
         return None
-    with needing_volume_backups(client):
-        present = (await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)).selection
-    before = present.retention if present is not None else None
+    present = (await cluster_status(client)).selection
     if arguments.volumes is not None:
-        retention = present.retention if present is not None else Retention()
-        present = VolumeSelection(apps=_apps(arguments.volumes), retention=retention)
-    if present is None:
+        apps = _apps(arguments.volumes)
+    elif present is not None:
+        apps = present.apps
+    else:
         raise InvalidArgument("--retention is for volumes: add --volumes")
-    retention = replace(present.retention, **(arguments.retention or {}))
-    check_retention(retention)
-    if lost := [
-        f"{period} backups of volumes beyond the newest {count}, after the next backup"
-        for period, count in (arguments.retention or {}).items()
-        if before is not None and count < getattr(before, period)
-    ]:
-        await confirm_deletion(lost, is_confirmed=arguments.yes)
-    return replace(present, retention=retention)
+    # COMPAT(peer 0.7): Its manager takes the defaults for the periods that are left out.
+    counts = asdict(present.retention) if present is not None else {}
+    counts |= arguments.retention or {}
+    retention = RetentionChange(**counts)
+    check_retention(retention.applied_to(Retention()))
+    return VolumeChange(apps=apps, retention=retention)
 
 
 def _apps(words: list[str]) -> tuple[str, ...]:
@@ -126,29 +123,25 @@ def _apps(words: list[str]) -> tuple[str, ...]:
         raise InvalidArgument(f"--volumes: {error}") from error
 
 
-async def apply(client: Client, chosen: VolumeSelection | None) -> None:
-    with needing_volume_backups(client):
-        if chosen is None:
-            await client.send("DELETE", VOLUME_BACKUPS_OFF.path())
-            return
-        path = VOLUME_BACKUPS_SELECT.path()
-        status = await client.call("PUT", path, VolumeBackupStatus, body=chosen)
+async def apply(client: Client, chosen: VolumeChange | None) -> None:
+    if chosen is None:
+        await client.send("DELETE", VOLUME_BACKUPS_OFF.path())
+        return
+    status = await client.call(
+        "PUT", VOLUME_BACKUPS_SELECT.path(), VolumeBackupStatus, body=chosen
+    )
     for app in sorted({*chosen.apps} - {volume.app for volume in status.volumes}):
         print(f"There is no app {app} with a volume yet: check its name.", file=sys.stderr)
 
 
-async def cluster_status(client: Client) -> VolumeBackupStatus | None:
+async def cluster_status(client: Client) -> VolumeBackupStatus:
     """Return the status of all volumes."""
-    # COMPAT(peer 0.2): None from a manager before 0.3.
-    try:
-        return await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)
-    except UnknownRoute:
-        return None
+    return await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)
 
 
-async def finished_status(client: Client) -> VolumeBackupStatus | None:
+async def finished_status(client: Client) -> VolumeBackupStatus:
     status = await Follower(STATUS_COMMAND).ask(cluster_status, client)
-    if status is None or status.selection is None:
+    if status.selection is None:
         return status
     async with showing_copies(client):
         return await wait_for_backups(client, VOLUME_BACKUPS_STATUS.path())

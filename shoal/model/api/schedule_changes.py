@@ -1,9 +1,40 @@
 """Changes of single parts of the backup schedule."""
 
+from msgspec.structs import asdict, replace
+
+from shoal.model.api.repositories import Retention
 from shoal.model.cluster_backups import BackupStatus, Credentials, Destination
-from shoal.model.formats.json_names import FullJSON
+from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
 DEFAULT_KEEP = 14
+
+
+class RetentionChange(SwarmJSON, frozen=True, kw_only=True):
+    """New numbers for some periods of a `Retention`. What it leaves out stays."""
+
+    hourly: int | None = None
+    daily: int | None = None
+    weekly: int | None = None
+    monthly: int | None = None
+
+    def applied_to(self, retention: Retention) -> Retention:
+        named = {period: count for period, count in asdict(self).items() if count is not None}
+        return replace(retention, **named)
+
+
+class VolumeChange(FullJSON, frozen=True, kw_only=True):
+    """The body of `PUT /shoal/v1/backup/volumes`.
+
+    Attributes:
+        apps: the apps to cover; all, also future ones, if it is empty.
+        same_apps: the covered apps stay, whatever `apps` is.
+        delete_backups: consent to a retention that deletes more backups than the last one.
+    """
+
+    apps: tuple[str, ...] = ()
+    same_apps: bool = False
+    retention: RetentionChange = RetentionChange()
+    delete_backups: bool = False
 
 
 class ScheduleChange(FullJSON, frozen=True, kw_only=True):
@@ -13,6 +44,9 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
         credentials: without S3 keys, those of the schedule stay if its place does.
         verify_limit: the bytes that checks read from each repository per day.
         confirmed: another passphrase is meant, so the earlier ones are revoked.
+        retention: that of volumes. If none are backed up yet, it is only checked.
+        no_volumes: stop backing up volumes.
+        delete_backups: consent to a retention that deletes more backups than the last one.
     """
 
     cron: str | None = None
@@ -22,6 +56,9 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
     confirmed: bool = False
     dry_run: bool = False
     verify_limit: int | None = None
+    retention: RetentionChange | None = None
+    no_volumes: bool = False
+    delete_backups: bool = False
 
 
 class ChangedSchedule(FullJSON, frozen=True, kw_only=True):
@@ -30,8 +67,10 @@ class ChangedSchedule(FullJSON, frozen=True, kw_only=True):
     Attributes:
         risk: what confirming this change would do; empty if the passphrase stays.
         notes: which passphrase opens what now.
+        losses: in a dry run, the backups that the change deletes only with `delete_backups`.
     """
 
     status: BackupStatus
     risk: str = ""
     notes: tuple[str, ...] = ()
+    losses: tuple[str, ...] | None = None  # COMPAT(peer 0.7): None from a manager of 0.7.

@@ -65,7 +65,6 @@ def test_entry_and_reboots_are_shown_and_changed(
         check_guest(open_dashboard(sign_in_link(cluster, "m1", f"--user={name}")), name)
     check_node_that_is_off(cluster, dashboard)
     check_paused_and_failing(cluster, dashboard)
-    check_older_manager(dashboard)
 
 
 def card(dashboard: Dashboard, title: str) -> Locator:
@@ -205,14 +204,3 @@ def check_paused_and_failing(cluster: Cluster, dashboard: Dashboard) -> None:
     check_phone(dashboard)
     dashboard.page.get_by_text("Dismiss", exact=True).click()  # toasts have such a button too
     dashboard.submit()
-
-
-def check_older_manager(dashboard: Dashboard) -> None:
-    dashboard.expect_errors("status of 404")
-    dashboard.page.route(NEW_ROUTES, lambda route: route.fulfill(status=404))
-    for path, kept in (("/domains", "Trusted proxies"), ("/hosts", "IP address")):
-        dashboard.go(path)
-        expect(dashboard.main).to_contain_text(kept)
-        for title in ("Floating IP", "DNS records", "Reboots"):
-            expect(card(dashboard, title)).to_have_count(0)
-        expect(dashboard.main.get_by_role("alert")).to_have_count(0)

@@ -206,7 +206,7 @@ def test_https_source_is_not_replaced_waits_for_confirmation_and_is_changed_and_
     check_phone(admin)
 
 
-def test_roles_a_review_app_from_a_laptop_a_pause_and_an_older_manager(
+def test_roles_a_review_app_from_a_laptop_a_pause_and_a_removed_source(
     site, admin: Dashboard, open_dashboard: Callable[..., Dashboard]
 ) -> None:
     cluster, wiki = site[0], GitApp(*site, "wiki")

@@ -6,9 +6,8 @@ import msgspec
 
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.apps.deploys import DeployEvent
-from shoal.model.api.repositories import Retention
 from shoal.model.api.routes.shoal_routes import BACKUP_SCHEDULE, VOLUME_BACKUPS_SELECT
-from shoal.model.api.volume_backups import VolumeSelection
+from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
 from shoal.model.cluster_backups import ScheduleRequest, ScheduleSpec
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
@@ -20,7 +19,7 @@ from tests.simulation.administrator import add_alert_channel
 from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.backup.backed_up_apps import CREDENTIALS, DESTINATION
 
-_RETENTION = Retention(hourly=2, daily=2, weekly=0, monthly=0)
+_RETENTION = RetentionChange(hourly=2, daily=2, weekly=0, monthly=0)
 
 
 def _job(image, mode, schedule):
@@ -73,7 +72,7 @@ class Work:
         await self._send(
             VOLUME_BACKUPS_SELECT.method,
             VOLUME_BACKUPS_SELECT.path(),
-            VolumeSelection(retention=_RETENTION),
+            VolumeChange(retention=_RETENTION),
         )
 
     async def round(self, number):

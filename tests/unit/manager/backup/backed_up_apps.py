@@ -7,7 +7,7 @@ import asyncio
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from manager.api.backups.cluster import BackupHandlers
 from manager.api.backups.volume_backups import VolumeBackupHandlers
@@ -24,10 +24,10 @@ from manager.store.codec import encode
 from manager.store.kv import DeleteRange, Put
 from shoal.common.aio.copy_watch import begin_counting, unmeasured
 from shoal.common.backup.restic import Snapshot
+from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
 from shoal.model.api.volume_backups import (
     BackupRequest,
     RestoreRequest,
-    VolumeSelection,
 )
 from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.backups.volume_backups import AppRestore, VolumeOrigin
@@ -224,6 +224,7 @@ class BackedUpApps:
         self.cluster, self.manager, self.memory = cluster, cluster.manager, cluster.memory
         self.storage, self.disks = storage, Disks(cluster.manager)
         self.manager.env.backups.open_volumes = storage.opened
+        self.manager.env.backups.times_at = storage.times_at
         self.manager.agents.list_no_volumes()
         self.handlers = VolumeBackupHandlers(self.manager.backend)
         self.now, self.copies = self.manager.clock.now, self.manager.backend.copies
@@ -275,11 +276,12 @@ class BackedUpApps:
             if (claim.node_id, claim.volume) not in self.disks.contents:
                 await self.disks.put(claim.node_id, claim.volume, "new")
 
-    async def schedule(self, *apps: str, cron: str = "@hourly", **selection) -> None:
+    async def schedule(self, *apps: str, cron: str = "@hourly", retention=None) -> None:
         spec = ScheduleSpec(cron=cron, destination=DESTINATION, keep=3)
         request = ScheduleRequest(spec=spec, credentials=CREDENTIALS)
         await self.call(BackupHandlers(self.manager.backend).set_schedule, request)
-        await self.call(self.handlers.select, VolumeSelection(apps=apps, **selection), "")
+        counts = RetentionChange(**asdict(retention) if retention else {})
+        await self.call(self.handlers.select, VolumeChange(apps=apps, retention=counts), "")
         await self.settle()
 
     async def back_up(self, app: str = "shop", **request) -> None:

@@ -14,7 +14,6 @@ from manager.backup.storage.passphrases import MOST_KEPT
 from manager.backup.volumes.status import schedule_of
 from manager.backup.volumes.storages import Storages
 from shoal.cli.backup import command, schedule_change
-from shoal.cli.client.api import UnknownRoute
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.backups.passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrases
@@ -37,7 +36,7 @@ class Cluster:
 
     def __init__(self, apps) -> None:
         self.apps, self.handlers = apps, BackupHandlers(apps.manager.backend)
-        self.keys, self.is_old, self.can_delete = {"secret"}, False, True
+        self.keys, self.can_delete = {"secret"}, True
         self._passphrase = ""
         apps.manager.env.backups.open_volumes = self._opened
 
@@ -58,14 +57,13 @@ class Cluster:
     async def check_passphrase(self):
         assert self._passphrase in self.keys
 
+    async def volumes(self):
+        return []
+
     async def get(self, *_):
         return await self.apps.call(self.handlers.status)
 
     async def call(self, _method, _path, _type, body):
-        if isinstance(body, ScheduleRequest):
-            return await self.apps.call(self.handlers.set_schedule, body)
-        if self.is_old:
-            raise UnknownRoute("page not found")
         return await self.apps.call(self.handlers.change_schedule, body)
 
     async def send(self, *_):
@@ -228,17 +226,6 @@ async def test_many_changes_keep_the_first_and_the_latest_passphrases(apps) -> N
         await cluster.schedule("--to=/backups", passphrase=str(number))
         await asyncio.sleep(1)
     assert cluster.keys == {"secret", *map(str, range(12 - MOST_KEPT, 12))}
-
-
-@simulated
-async def test_older_manager_gets_the_whole_schedule_after_a_warning(apps) -> None:
-    cluster = await scheduled(apps)
-    cluster.is_old = True
-    said = await cluster.schedule("@daily", "--to=/backups", passphrase="secret")
-    assert "cannot compare passphrases" in said
-    assert schedule_of(apps.memory).cluster.spec.cron == "@daily"
-    with pytest.raises(FailedPrecondition, match="give WHEN, --to and the passphrase"):
-        await cluster.schedule("@weekly")
 
 
 @simulated

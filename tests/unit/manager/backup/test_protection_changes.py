@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from manager.backup.cluster.status import backup_status
 from manager.backup.settings.schedule import retime
 from manager.backup.volumes.selection import deselect_volumes, select_volumes
-from shoal.model.api.volume_backups import VolumeSelection
+from shoal.model.api.schedule_changes import VolumeChange
 from tests.builders import at, make_cluster, tables
 from tests.unit.manager.backup.test_recreation import COVERING, SCHEDULE, apply
 
@@ -16,8 +16,8 @@ SPEC = SCHEDULE.spec
 @pytest.mark.parametrize(
     ("change", "is_due"),
     [
-        (lambda view: select_volumes(view, VolumeSelection(apps=("shop",)), at(0)), True),
-        (lambda view: select_volumes(view, VolumeSelection(), at(0)), False),
+        (lambda view: select_volumes(view, VolumeChange(apps=("shop",)), at(0)), True),
+        (lambda view: select_volumes(view, VolumeChange(), at(0)), False),
         (lambda view: deselect_volumes(view, at(0)), True),
         (lambda view: retime(view, replace(SPEC, cron="@hourly"), at(0)), True),
         (lambda view: retime(view, replace(SPEC, keep=9), at(0)), True),

@@ -15,7 +15,8 @@ from manager.backup.volumes.thinning import MOST_UNTHINNED
 from manager.monitoring.alerts.rules import Tracker
 from manager.reboots.obstacles import before_moves
 from shoal.model.api.repositories import Retention
-from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
+from shoal.model.api.schedule_changes import VolumeChange
+from shoal.model.api.volume_backups import BackupRequest
 from shoal.model.backups.volume_backups import VolumeBackupRecord, VolumeSchedule
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
@@ -239,7 +240,7 @@ async def cancel_a_backup(end: str) -> None:
         if end == "off without a leader":
             apps.leader.cancel()
         if end == "other app":
-            await apps.call(apps.handlers.select, VolumeSelection(apps=("blog",)), "")
+            await apps.call(apps.handlers.select, VolumeChange(apps=("blog",)), "")
         elif end == "node down":
             await apps.set_up(apps.home("shop_data"), is_up=False)
         else:

@@ -10,11 +10,10 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.cli.__main__ import VERBS, build_parser
-from shoal.cli.backup import cluster_volumes, volume_schedule
+from shoal.cli.backup import cluster_volumes
 from shoal.cli.backup.host_volume import HostVolume
 from shoal.cli.settings import secret
 from shoal.model.api.volume_transfer import VolumeUse
-from shoal.model.backups.volume_backups import Retention
 from shoal.model.errors import FailedPrecondition
 
 DELETE_DATA = {
@@ -63,9 +62,8 @@ class Cluster:
         return HostVolume(self, "data", "n1", "w1")
 
     async def get(self, path: str, kind: type, **_: object) -> object:
-        if kind is VolumeUse:
-            return SimpleNamespace(users=(), has_files=True)
-        return SimpleNamespace(selection=volume_schedule.VolumeSelection(retention=Retention()))
+        assert kind is VolumeUse
+        return SimpleNamespace(users=(), has_files=True)
 
     async def send(self, *_: object, **__: object) -> None:
         self.deletions += 1
@@ -83,11 +81,6 @@ async def overwrite(cluster: Cluster, arguments: argparse.Namespace) -> None:
     await cluster.send()
 
 
-async def shorten(cluster: Cluster, arguments: argparse.Namespace) -> None:
-    await volume_schedule.selection(cluster, arguments)
-    await cluster.send()
-
-
 @pytest.mark.parametrize(
     ("words", "action"),
     [
@@ -95,7 +88,6 @@ async def shorten(cluster: Cluster, arguments: argparse.Namespace) -> None:
         ("volume restore data file --force", overwrite),
         ("volume move data --to w1 --force", overwrite),
         ("secret rm key", secret._delete),
-        ("backup schedule --retention daily=1", shorten),
     ],
 )
 @pytest.mark.parametrize("answer", ["y", "", "--yes", "script"])

@@ -22,7 +22,7 @@ def keys(monkeypatch: pytest.MonkeyPatch) -> None:
 
 class Manager:
     async def call(self, *_: object, **__: object) -> ChangedSchedule:
-        return ChangedSchedule(status=BackupStatus())
+        return ChangedSchedule(status=BackupStatus(), losses=())
 
 
 @pytest.mark.parametrize(

@@ -6,22 +6,20 @@ import asyncio
 import pytest
 
 from shoal.cli.backup import command, volume_schedule
-from shoal.cli.client.api import UnknownRoute
 from shoal.model.api.repositories import Retention
+from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import VolumeBackupStatus, VolumeSelection
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from tests.builders import at
 
 
 class Manager:
     url = "ssh://m1"
 
-    def __init__(self, selection: VolumeSelection | None, *, is_old: bool = False) -> None:
-        self._selection, self._is_old = selection, is_old
+    def __init__(self, selection: VolumeSelection | None) -> None:
+        self._selection = selection
 
     async def get(self, *_: object) -> VolumeBackupStatus:
-        if self._is_old:
-            raise UnknownRoute("page not found")
         return VolumeBackupStatus(now=at(0), selection=self._selection)
 
 
@@ -30,7 +28,7 @@ def parse(*words: str) -> argparse.Namespace:
     return parser.parse_args(["schedule", *words])
 
 
-def select(manager: Manager, *words: str) -> VolumeSelection | None:
+def select(manager: Manager, *words: str) -> VolumeChange | None:
     arguments = parse(*words)
     volume_schedule.take_back_cron(arguments)
     return asyncio.run(volume_schedule.selection(manager, arguments))
@@ -52,9 +50,12 @@ def test_time_after_volumes_is_no_app(cron: str) -> None:
 def test_each_flag_changes_only_its_part_of_the_selection() -> None:
     manager = Manager(VolumeSelection(apps=("shop",), retention=Retention(weekly=9)))
     assert select(manager, "@daily", "--to=/b") is None
-    assert select(manager, "--volumes") == VolumeSelection(retention=Retention(weekly=9))
-    changed = VolumeSelection(apps=("shop",), retention=Retention(daily=1, weekly=9))
-    assert select(manager, "--retention", "Daily=1") == changed
+    for words, apps, retention in (
+        (("--volumes",), (), Retention(weekly=9)),
+        (("--retention", "Daily=1"), ("shop",), Retention(daily=1, weekly=9)),
+    ):
+        change = select(manager, *words)
+        assert (change.apps, change.retention.applied_to(Retention())) == (apps, retention)
 
 
 @pytest.mark.parametrize(
@@ -63,10 +64,3 @@ def test_each_flag_changes_only_its_part_of_the_selection() -> None:
 def test_unclear_selection_is_refused(words: tuple[str, ...]) -> None:
     with pytest.raises(InvalidArgument, match="--volumes"):
         select(Manager(None), *words)
-
-
-def test_old_manager_has_no_volume_status_and_refuses_volumes() -> None:
-    manager = Manager(None, is_old=True)
-    assert asyncio.run(volume_schedule.cluster_status(manager)) is None
-    with pytest.raises(FailedPrecondition, match="upgrade ssh://m1"):
-        select(manager, "--volumes")

@@ -5,7 +5,6 @@ import { messageOf } from "@/format";
 export interface Fetched<T> {
   data?: T;
   error?: string;
-  // COMPAT(peer 0.5): An older manager answers a new route with 404.
   /** The response was 404. */
   isMissing?: boolean;
   reload: () => void;

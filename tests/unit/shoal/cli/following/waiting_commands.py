@@ -241,7 +241,7 @@ def restores(*states: str) -> tuple[RestoreStatus, ...]:
 
 SCHEDULE = {
     api.BACKUP_RUN: DUE,
-    api.BACKUP_SCHEDULE_CHANGE: {"Status": DUE},
+    api.BACKUP_SCHEDULE_CHANGE: {"Status": DUE, "Losses": []},
     api.BACKUP_STATUS: (DUE, DUE, BackupStatus(last_at=START)),
     api.VOLUME_BACKUPS_SELECT: _backups({})[0],
     api.VOLUME_BACKUPS_STATUS: _backups({})[0],

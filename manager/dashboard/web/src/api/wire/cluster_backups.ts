@@ -10,6 +10,8 @@ export interface BackupStatus {
   Overdue: string;
   Images: ImageBackupStatus | null;
   Paused: string;
+  Keep: number | null;
+  Retention: Retention | null;
 }
 
 export interface ScheduleSpec {
@@ -30,4 +32,11 @@ export interface ImageBackupStatus {
   UnsavedApps: string[];
   LacksRestic: boolean;
   Error: string;
+}
+
+export interface Retention {
+  Hourly: number;
+  Daily: number;
+  Weekly: number;
+  Monthly: number;
 }

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { path, post, remove } from "@/api/client";
 import type { AlertsStatus, ChannelStatus, SettingsSpec } from "@/api/wire/api.alerts";
-import { ActionButton, Card, Field, Notice, Table } from "@/ui";
+import { ActionButton, Card, changedTexts, Editing, Field, Notice, openedWith, Table } from "@/ui";
 
 const CHANNELS = "/shoal/v1/alerts/channels";
 const KINDS: Record<string, [example: string, hint: string]> = {
@@ -31,13 +31,25 @@ const SETTINGS: [keyof SettingsSpec, string][] = [
 export function Channels({ status, reload }: { status: AlertsStatus; reload: () => void }) {
   const add = (fields: FormData) =>
     post(CHANNELS, { ...Object.fromEntries(fields), To: fields.getAll("To") }).then(reload);
-  const configure = (fields: FormData) =>
-    post("/shoal/v1/alerts/settings", Object.fromEntries(fields)).then(reload);
-  const settings = SETTINGS.map(([name, hint]) => (
-    <Field label={name} hint={hint}>
-      <input name={name} defaultValue={status.Settings[name] ?? ""} />
-    </Field>
-  ));
+  const configure = (fields: FormData) => {
+    const changed = changedTexts(
+      fields,
+      openedWith<SettingsSpec>(fields),
+      SETTINGS.map(([name]) => name),
+    );
+    return post("/shoal/v1/alerts/settings", changed).then(reload);
+  };
+  const settings = (
+    <Editing value={status.Settings}>
+      {(opened) =>
+        SETTINGS.map(([name, hint]) => (
+          <Field label={name} hint={hint}>
+            <input name={name} defaultValue={opened[name] ?? ""} />
+          </Field>
+        ))
+      }
+    </Editing>
+  );
   const buttons = ({ Name }: ChannelStatus) => (
     <>
       <ActionButton

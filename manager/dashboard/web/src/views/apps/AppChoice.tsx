@@ -44,3 +44,9 @@ export function chosenApps(fields: FormData): string[] {
   if (!apps.length) throw new Error("Choose at least one app.");
   return apps;
 }
+
+/** Like `chosenApps`, but undefined if the choice is still `present`. */
+export function changedApps(fields: FormData, present: string[]): string[] | undefined {
+  const apps = chosenApps(fields);
+  return [...apps].sort().join() === [...present].sort().join() ? undefined : apps;
+}

@@ -3,24 +3,27 @@ import { useState } from "preact/hooks";
 import { call, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
+import type { ChangedSchedule, ScheduleChange, VolumeChange } from "@/api/wire/api.schedule_changes";
 import type { VolumeSelection } from "@/api/wire/api.volume_backups";
-import type { BackupStatus, ScheduleSpec } from "@/api/wire/cluster_backups";
+import type { BackupStatus } from "@/api/wire/cluster_backups";
 import { messageOf, sentence } from "@/format";
 import {
   ActionButton,
   Ago,
   Badge,
   Card,
+  changedTexts,
   Checkbox,
+  Editing,
   Empty,
   Facts,
   Field,
   Loaded,
   Notice,
+  openedWith,
   Page,
-  textOf,
 } from "@/ui";
-import { AppChoice, chosenApps } from "@/views/apps/AppChoice";
+import { AppChoice, changedApps, chosenApps } from "@/views/apps/AppChoice";
 import { RunningCopies } from "./RunningCopies";
 import { StorageFields, storageOf } from "./storage";
 import { TakeOver } from "./TakeOver";
@@ -41,7 +44,11 @@ export default function Backups() {
       openedBy="schedule"
       submit="Save"
       needs="admin"
-      confirm={<SelectionFields present={selection} />}
+      confirm={
+        <Editing value={{ selection, retention: status.data.Retention }}>
+          {(opened) => <SelectionFields {...opened} />}
+        </Editing>
+      }
       run={(fields) => selectVolumes(fields).then(reload)}
     />
   );
@@ -59,16 +66,49 @@ export default function Backups() {
   );
 }
 
-function selectVolumes(fields: FormData): Promise<unknown> {
+const changeSchedule = (change: Partial<ScheduleChange>) =>
+  post<ChangedSchedule>(`${SCHEDULE}/change`, change);
+
+/** Returns whether a change deletes more backups than before. Fails unless the user agrees to that. */
+async function confirmLosses(change: Partial<ScheduleChange>): Promise<boolean> {
+  const losses = (await changeSchedule({ ...change, DryRun: true })).Losses ?? [];
+  const lines = ["This deletes for good:", ...losses.map((loss) => `- ${loss}`), "Delete them?"];
+  if (losses.length && !confirm(lines.join("\n"))) throw new Error("Cancelled. Nothing was changed.");
+  return losses.length > 0;
+}
+
+interface Selection {
+  selection?: VolumeSelection | null;
+  retention: BackupStatus["Retention"];
+}
+
+async function selectVolumes(fields: FormData): Promise<unknown> {
   if (fields.has("NoVolumes")) return remove(VOLUMES);
-  const kept = PERIODS.filter((period) => textOf(fields, period)).map((period) => [
-    period,
-    Number(fields.get(period)),
-  ]);
+  const { selection, retention } = openedWith<Selection>(fields);
+  const changed = Object.entries(changedTexts(fields, retention ?? {}, PERIODS));
+  const Retention = Object.fromEntries(changed.map(([period, count]) => [period, Number(count)]));
+  const Apps = selection ? changedApps(fields, selection.Apps) : chosenApps(fields);
   return call("PUT", VOLUMES, {
-    Apps: chosenApps(fields),
-    Retention: Object.fromEntries(kept),
-  } satisfies VolumeSelection);
+    Apps,
+    SameApps: !Apps,
+    Retention,
+    DeleteBackups: await confirmLosses({ Retention }),
+  } satisfies Partial<VolumeChange>);
+}
+
+/** An unchanged destination is left out, because naming one accepts whatever is at that path now. */
+function scheduleChangeOf(fields: FormData): Partial<ScheduleChange> {
+  const { Schedule: spec, Keep } = openedWith<BackupStatus>(fields);
+  const { Destination, Credentials } = storageOf(fields);
+  const place = changedTexts(fields, spec?.Destination ?? {}, ["Location", "Endpoint", "Region", "CA"]);
+  const changed = changedTexts(fields, { Cron: spec?.Cron, Keep }, ["Cron", "Keep"]);
+  return {
+    Cron: changed.Cron,
+    Keep: changed.Keep === undefined ? undefined : Number(changed.Keep),
+    Destination: Object.keys(place).length ? Destination : undefined,
+    Credentials,
+    Retention: fields.has("Volumes") ? {} : undefined,
+  };
 }
 
 interface ScheduleProps {
@@ -81,11 +121,11 @@ function Schedule({ status, selection, reload }: ScheduleProps) {
   const { Schedule: spec, LastAt, DueAt, IsDue, Overdue, Paused } = status;
   const save = async (fields: FormData) => {
     if (fields.get("Passphrase") !== fields.get("Again")) throw new Error("The two passphrases differ.");
-    const { Destination, Credentials } = storageOf(fields);
-    const Spec = { Cron: textOf(fields, "Cron"), Keep: Number(fields.get("Keep")), Destination };
-    await post(SCHEDULE, { Spec, Credentials });
+    const change = scheduleChangeOf(fields);
+    const DeleteBackups = await confirmLosses(change);
+    await changeSchedule({ ...change, DeleteBackups });
     if (fields.has("Volumes"))
-      await call("PUT", VOLUMES, {}).catch((error) => {
+      await call("PUT", VOLUMES, { DeleteBackups }).catch((error) => {
         throw new Error(`The schedule was saved, but it covers no volumes: ${messageOf(error)}`);
       });
     reload();
@@ -122,8 +162,8 @@ function Schedule({ status, selection, reload }: ScheduleProps) {
         needs="admin"
         kind={spec ? undefined : "primary"}
         openedBy={spec ? undefined : "schedule"}
-        done="Saved the schedule. The first backup starts now"
-        confirm={<ScheduleFields present={spec} />}
+        done={spec ? "Saved the schedule" : "Saved the schedule. The first backup starts now"}
+        confirm={<Editing value={status}>{(opened) => <ScheduleFields {...opened} />}</Editing>}
         run={save}
       />
     </>
@@ -161,7 +201,8 @@ function Schedule({ status, selection, reload }: ScheduleProps) {
   );
 }
 
-function ScheduleFields({ present }: { present: ScheduleSpec | null }) {
+function ScheduleFields({ Schedule: present, Keep }: BackupStatus) {
+  const passphrase = { required: !present, placeholder: present ? "Unchanged" : undefined };
   return (
     <>
       <StorageFields present={present?.Destination} />
@@ -170,25 +211,24 @@ function ScheduleFields({ present }: { present: ScheduleSpec | null }) {
           <input name="Cron" defaultValue={present?.Cron ?? "@hourly"} autocapitalize="off" required />
         </Field>
         <Field label="Cluster backups to keep">
-          <input name="Keep" type="number" min={1} defaultValue={`${present?.Keep ?? 14}`} required />
+          <input name="Keep" type="number" min={1} defaultValue={`${Keep}`} required />
         </Field>
         <Field label="Passphrase">
-          <input name="Passphrase" type="password" autocomplete="new-password" required />
+          <input name="Passphrase" type="password" autocomplete="new-password" {...passphrase} />
         </Field>
         <Field label="Repeat the passphrase">
-          <input name="Again" type="password" autocomplete="new-password" required />
+          <input name="Again" type="password" autocomplete="new-password" {...passphrase} />
         </Field>
       </div>
       <Notice tone="warn">
-        {present && "Enter the same passphrase as before. "}Keep the passphrase outside the cluster. Nobody
-        can restore a backup without it.
+        Keep the passphrase outside the cluster. Nobody can restore a backup without it.
       </Notice>
       {!present && <Checkbox name="Volumes" label="Also back up the volumes of all apps" defaultChecked />}
     </>
   );
 }
 
-function SelectionFields({ present }: { present?: VolumeSelection | null }) {
+function SelectionFields({ selection: present, retention }: Selection) {
   const [isOff, setOff] = useState(false);
   return (
     <>
@@ -199,13 +239,7 @@ function SelectionFields({ present }: { present?: VolumeSelection | null }) {
           <div class="fields narrow">
             {PERIODS.map((period) => (
               <Field label={period}>
-                <input
-                  name={period}
-                  type="number"
-                  min={0}
-                  defaultValue={`${present?.Retention[period] ?? ""}`}
-                  placeholder="default"
-                />
+                <input name={period} type="number" min={0} defaultValue={`${retention?.[period]}`} required />
               </Field>
             ))}
           </div>

@@ -9,6 +9,7 @@ export function StorageFields({ present }: { present?: Destination }) {
   const first = present?.Location?.startsWith("/") ? "Directory" : "S3 bucket";
   const [kind, setKind] = useState<(typeof KINDS)[number]>(first);
   const location = kind === first ? present?.Location : "";
+  const unchanged = location ? "Unchanged" : undefined;
   const plain = { autocapitalize: "off", autocomplete: "off", spellcheck: false } as const;
   return (
     <>
@@ -46,10 +47,16 @@ export function StorageFields({ present }: { present?: Destination }) {
               <input name="Region" defaultValue={present?.Region} placeholder="us-east-1" {...plain} />
             </Field>
             <Field label="Access key ID">
-              <input name="AccessKey" required {...plain} />
+              <input name="AccessKey" required={!location} placeholder={unchanged} {...plain} />
             </Field>
             <Field label="Secret access key">
-              <input name="SecretKey" type="password" autocomplete="new-password" required />
+              <input
+                name="SecretKey"
+                type="password"
+                autocomplete="new-password"
+                required={!location}
+                placeholder={unchanged}
+              />
             </Field>
           </div>
           <details open={Boolean(present?.CA)}>

@@ -20,7 +20,6 @@ export function DnsRecords() {
   const { revisions, nodes } = useLive();
   const addresses = nodes.flatMap(({ PublicAddresses }) => PublicAddresses);
   const status = useGet<DnsStatus>(DNS, [revisions?.Objects, ...addresses].join());
-  if (status.isMissing) return null;
   return (
     <Card title="DNS records">
       <Loaded from={status}>

@@ -1,5 +1,5 @@
 // The certificates of all domains, the dashboard's own domain, and how visitors reach the ingress.
-import { call, path, post, remove } from "@/api/client";
+import { call, get, path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import { useGet } from "@/api/useGet";
@@ -11,15 +11,17 @@ import {
   ActionButton,
   Badge,
   Card,
+  changedTexts,
   type Column,
+  Editing,
   Empty,
   Facts,
   Field,
   Loaded,
   Notice,
+  openedWith,
   Page,
   Table,
-  textOf,
   withCode,
 } from "@/ui";
 import { DnsRecords } from "./DnsRecords";
@@ -182,9 +184,15 @@ function Ingress() {
   return (
     <Loaded from={status}>
       {({ On, Spec, Hosts, Problems, Proxies, Advice }) => {
-        const save = (fields: FormData) => {
-          const changed = [...fields.keys()].map((name) => [name, textOf(fields, name)]);
-          return post(INGRESS, { ...Spec, ...Object.fromEntries(changed) }).then(status.reload);
+        const save = async (fields: FormData) => {
+          const changed = changedTexts(fields, openedWith<IngressSpec>(fields), [
+            "Email",
+            "AcmeDirectory",
+            "NodeLabel",
+          ]);
+          const latest = await get<IngressStatus>(INGRESS); // the route takes all settings
+          await post(INGRESS, { ...latest.Spec, ...changed });
+          status.reload();
         };
         const edit = (
           <ActionButton
@@ -193,7 +201,7 @@ function Ingress() {
             submit={On ? "Save" : "Turn on"}
             needs="admin"
             openedBy="ingress"
-            confirm={<IngressFields {...Spec} />}
+            confirm={<Editing value={Spec}>{(opened) => <IngressFields {...opened} />}</Editing>}
             run={save}
           />
         );

@@ -21,7 +21,6 @@ const ROLES: Record<string, [Tone, string]> = {
 export function FloatingIP() {
   const { revisions, problems } = useLive();
   const status = usePolled<FloatingIPStatus>(ROUTE, revisions?.Objects, RECHECK_MS, (now) => now.IsActive);
-  if (status.isMissing) return null;
   return (
     <>
       <Card title="Floating IP">

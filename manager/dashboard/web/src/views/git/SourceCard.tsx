@@ -1,9 +1,8 @@
 // An app's git source, with its branch's newest commit.
-import { useState } from "preact/hooks";
 import { hasRole } from "@/api/session";
 import type { SourceStatus } from "@/api/wire/api.apps.git_sources";
 import { sentence } from "@/format";
-import { ActionButton, Ago, Card, Copy, Facts, Notice } from "@/ui";
+import { ActionButton, Ago, Card, Copy, Editing, Facts, Notice, openedWith } from "@/ui";
 import { Endpoints } from "@/views/services/ServiceTable";
 import { Branch, SyncButton } from "./Branch";
 import { removeSource, setSource, sync } from "./source";
@@ -21,10 +20,8 @@ export function SourceCard({ source, reload }: { source: SourceStatus; reload: (
         title={`Change the source of ${app}`}
         submit="Save"
         needs="admin"
-        confirm={<Change {...source} />}
-        run={(fields) =>
-          setSource(app, requestOf(fields, JSON.parse(String(fields.get("Present"))))).finally(reload)
-        }
+        confirm={<Editing value={source}>{(opened) => <SourceFields present={opened} />}</Editing>}
+        run={(fields) => setSource(app, requestOf(fields, openedWith<SourceStatus>(fields))).finally(reload)}
         done="Saved the source"
       />
       <ActionButton
@@ -89,17 +86,6 @@ export function SourceCard({ source, reload }: { source: SourceStatus; reload: (
         </details>
       )}
     </Card>
-  );
-}
-
-/** Keeps the settings with which the dialog opened, so that only the user's own changes are sent. */
-function Change(source: SourceStatus) {
-  const [present] = useState(source);
-  return (
-    <>
-      <SourceFields present={present} />
-      <input type="hidden" name="Present" value={JSON.stringify(present)} />
-    </>
   );
 }
 

@@ -2,7 +2,7 @@
 import { get, path, post } from "@/api/client";
 import type { NodeRow } from "@/api/wire/api.live_state";
 import { link, navigate } from "@/router";
-import { ActionButton, Field } from "@/ui";
+import { ActionButton, changedTexts, Editing, Field, openedWith } from "@/ui";
 import { Forecast } from "./Forecast";
 import { isAway } from "./NodeState";
 import { RebootButton } from "./RebootButton";
@@ -73,29 +73,48 @@ function parseLabels(text: string): Record<string, string> {
   return Object.fromEntries(lines.map(([key = "", ...value]) => [key.trim(), value.join("=").trim()]));
 }
 
+/** Applies the user's edits of the labels to the `latest` ones. */
+function editedLabels(latest: Record<string, string>, shown: string, text: string): Record<string, string> {
+  const [before, after] = [parseLabels(shown), parseLabels(text)];
+  const kept = Object.entries(latest).filter(([key]) => before[key] === after[key]);
+  const edited = Object.entries(after).filter(([key, value]) => before[key] !== value);
+  return Object.fromEntries([...kept, ...edited]);
+}
+
 export function NodeSettings({ node }: { node: NodeRow }) {
-  const shown = labelLines(node).join("\n");
   const save = async (fields: FormData) => {
-    const { Spec, Version } = await get<{ Spec: object; Version: { Index: number } }>(
-      path`/nodes/${node.ID}`,
+    const { Spec, Version } = await get<{
+      Spec: { Labels?: Record<string, string> };
+      Version: { Index: number };
+    }>(path`/nodes/${node.ID}`);
+    const opened = openedWith<NodeRow>(fields);
+    const Labels = editedLabels(
+      Spec.Labels ?? {},
+      labelLines(opened).join("\n"),
+      String(fields.get("labels")),
     );
-    const text = String(fields.get("labels"));
-    const spec = { ...Spec, Role: fields.get("role"), ...(text !== shown && { Labels: parseLabels(text) }) };
+    const spec = { ...Spec, ...changedTexts(fields, opened, ["Role"]), Labels };
     await post(path`/nodes/${node.ID}/update?version=${Version.Index}`, spec);
   };
-  const form = (
+  const form = (opened: NodeRow) => (
     <>
       <Field label="Role" hint="Keep an odd number of managers.">
-        <select name="role">
-          <option>{node.Role}</option>
-          <option>{node.Role === "manager" ? "worker" : "manager"}</option>
+        <select name="Role">
+          <option>{opened.Role}</option>
+          <option>{opened.Role === "manager" ? "worker" : "manager"}</option>
         </select>
       </Field>
       <Field
         label="Labels"
         hint="One KEY=VALUE per line. Tasks whose constraints no longer match are rescheduled."
       >
-        <textarea name="labels" class="mono" rows={5} spellcheck={false} defaultValue={shown} />
+        <textarea
+          name="labels"
+          class="mono"
+          rows={5}
+          spellcheck={false}
+          defaultValue={labelLines(opened).join("\n")}
+        />
       </Field>
     </>
   );
@@ -104,7 +123,7 @@ export function NodeSettings({ node }: { node: NodeRow }) {
       label="Edit"
       title={`Edit ${node.Name}`}
       needs="admin"
-      confirm={form}
+      confirm={<Editing value={node}>{form}</Editing>}
       run={save}
       done={`Updated ${node.Name}`}
     />

@@ -22,7 +22,7 @@ export function Reboots({ nodeID }: { nodeID?: string }) {
   const queue = status.data?.Queue;
   const [isRunning, hasStopped] = [queue?.State === "running", queue?.State === "stopped"];
   const isIncluded = (isRunning || hasStopped) && queue?.Nodes.some(({ ID }) => ID === nodeID);
-  if (status.isMissing || (nodeID && !isIncluded)) return null;
+  if (nodeID && !isIncluded) return null;
   const cancel = () => post(`${REBOOTS}/cancel`).then(status.reload);
   const actions = (
     <>

@@ -45,8 +45,7 @@ export default function Charts(page: Scope) {
 function Plots({ Start, Step, Series, Warnings, Deploys, cores }: Metrics & { cores: number }) {
   const { cpu = [], memory, received, sent, requests, errors, restarts, disk } = Series;
   const times = useMemo(() => cpu.map((_, index) => Start + index * Step), [Series]);
-  // COMPAT(peer 0.6): An older manager sends no deploys.
-  const marks = (Deploys ?? []).map(({ Time, App, Version }): Mark => [Time, `${App} version ${Version}`]);
+  const marks = Deploys.map(({ Time, App, Version }): Mark => [Time, `${App} version ${Version}`]);
   const axis = { times, marks };
   return (
     <>

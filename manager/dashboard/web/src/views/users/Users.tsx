@@ -5,8 +5,21 @@ import { auth, beginSession, hasRole, type Role, type Session, session } from "@
 import { useGet } from "@/api/useGet";
 import type { AccessStatus, OidcSettings, UserStatus } from "@/api/wire/access.api";
 import { dateAndTime } from "@/format";
-import { ActionButton, Badge, Card, type Column, Copy, Facts, Field, Loaded, Page, Table } from "@/ui";
-import { AppChoice, chosenApps } from "@/views/apps/AppChoice";
+import {
+  ActionButton,
+  Badge,
+  Card,
+  type Column,
+  Copy,
+  Editing,
+  Facts,
+  Field,
+  Loaded,
+  openedWith,
+  Page,
+  Table,
+} from "@/ui";
+import { AppChoice, changedApps, chosenApps } from "@/views/apps/AppChoice";
 import { Tokens } from "./Tokens";
 
 const ROLES: Record<Role, string> = {
@@ -18,6 +31,14 @@ const ROLES: Record<Role, string> = {
 function userOf(fields: FormData) {
   const { name, role, password } = Object.fromEntries(fields);
   return { name, role, password, Apps: role === "admin" ? [] : chosenApps(fields) };
+}
+
+/** A new password must not bring back a role or apps that another admin has just taken away. */
+function changesOf(fields: FormData) {
+  const opened = openedWith<UserStatus>(fields);
+  const { role, password, Apps } = userOf(fields);
+  if (role !== opened.role) return { role, password, Apps };
+  return { password, Apps: role === "admin" ? undefined : changedApps(fields, opened.Apps) };
 }
 
 export default function Users() {
@@ -120,8 +141,8 @@ function columns(reload: () => void): Column<UserStatus>[] {
           label="Edit"
           title={`Edit ${user.name}`}
           needs="admin"
-          confirm={<UserFields user={user} />}
-          run={(fields) => post(route, userOf(fields)).then(reload)}
+          confirm={<Editing value={user}>{(opened) => <UserFields user={opened} />}</Editing>}
+          run={(fields) => post(route, changesOf(fields)).then(reload)}
         />{" "}
         <ActionButton
           label="Remove"
