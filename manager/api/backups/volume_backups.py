@@ -32,7 +32,6 @@ from shoal.model.api.volume_backups import (
     BackupSource,
     RestoreRequest,
     RestoreTestRequest,
-    VolumeSelection,
 )
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Group
@@ -237,7 +236,7 @@ class VolumeBackupHandlers:
         return call.empty()
 
     async def _relay(
-        self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
+        self, call: Call, body: VolumeChange | BackupSource | RestoreRequest | None
     ) -> web.StreamResponse | None:
         return await relay_to_leader(self._backend, call, body)
 
