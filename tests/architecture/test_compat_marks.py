@@ -2,9 +2,8 @@
 
 VERSION is the last release that needs the code. KIND says what of that release needs it:
 
-    peer     a running node, daemon or client
-    stored   state or backups that it wrote; the code stays for ever
-    input    flags, labels, routes or other input that it accepted; the code stays for ever
+    peer     a running node, daemon or client, which can only be of the last release
+    stored   state, backups or containers that it has left
 """
 
 import ast
@@ -23,7 +22,7 @@ from tests.upgrade.versions import RELEASES
 *_RELEASED, _OWN = (r"\.".join(v.split(".")[:2]) for v in (*RELEASES.values(), __version__))
 _MARK = re.compile(r"COMPAT\b")
 _WELL_FORMED = re.compile(
-    rf"(#|//|^) *COMPAT\((peer|stored|input) ({'|'.join(_RELEASED)})\): \S"
+    rf"(#|//|^) *COMPAT\((peer {_RELEASED[-1]}|stored ({'|'.join(_RELEASED)}))\): \S"
 )
 # This version counts too: "before" it means the last release. A pattern that begins with a
 # literal is much faster than one that begins with a lookbehind.
@@ -90,10 +89,12 @@ def test_each_exception_is_still_needed(sources) -> None:
     [
         "# COMPAT: why",
         "# COMPAT(node 0.4): why",
-        "# COMPAT(peer 0.4.0): why",
+        "# COMPAT(stored 0.4.0): why",
         "# COMPAT(peer 9.9): why",
-        "# COMPAT(peer 0.4):",
-        '"""COMPAT(peer 0.4): the first line of a docstring is its summary."""',
+        "# COMPAT(peer 0.6): why",
+        "# COMPAT(input 0.6): why",
+        "# COMPAT(stored 0.4):",
+        '"""COMPAT(stored 0.4): the first line of a docstring is its summary."""',
     ],
 )
 def test_malformed_mark_is_found(line: str) -> None:
@@ -106,7 +107,7 @@ def test_malformed_mark_is_found(line: str) -> None:
         ("a.py", "x = 1  # a manager before 0.4", True),
         ("a.py", 'def f():\n    """Agents of 0.2.0 send none."""', True),
         ("a.proto", "  // Since 0.5.", True),
-        ("a.py", "# COMPAT(peer 0.3): A manager before 0.4 sends none.", False),
+        ("a.py", "# COMPAT(stored 0.3): A manager before 0.4 stored none.", False),
         ("a.py", "x = 0.5  # 10.0.1.0/24, 0.25, 0.5 s and restic 0.19", False),
     ],
 )
