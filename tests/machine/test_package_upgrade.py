@@ -1,7 +1,7 @@
-"""Upgrade three managers of the first release to this package and the next, with systemd.
+"""Upgrade three managers of the first release directly to this package, then to the next.
 
-They run in namespaces: three emulated machines would be too slow to keep a leader. Each test
-continues with the hosts as the previous one left them.
+They run with systemd in namespaces: three emulated machines would be too slow to keep a leader.
+Each test continues with the hosts as the previous one left them.
 """
 
 from collections.abc import Iterator
@@ -18,13 +18,14 @@ from tests.machine.image import CHECKOUT, ROOT, first_version_root
 from tests.systems.laptop import Laptop
 from tests.systems.packages import as_version
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
+from tests.upgrade.switching import check_names_both_ways
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
 Hosts = list[ScratchSystem]
 MAJOR, MINOR = series(__version__)
-NEXT, TOO_FAR = f"{MAJOR}.{MINOR + 2}.0", f"{MAJOR}.{MINOR + 3}.0"
-"""NEXT skips a version and still works with this one. TOO_FAR needs NEXT."""
+NEXT, TOO_FAR = f"{MAJOR}.{MINOR + 1}.0", f"{MAJOR}.{MINOR + 2}.0"
+"""NEXT works with this version. TOO_FAR needs NEXT."""
 UNIT = "/etc/systemd/system/shoal.service"
 NEEDRESTART = "/etc/needrestart/restart.d/shoal.service"
 LIVES = "docker inspect -f '{{.State.Pid}} {{.State.StartedAt}}' $(docker ps -q)"
@@ -62,7 +63,8 @@ def hosts(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[H
 def containers_run_on(hosts: Hosts) -> Iterator[None]:
     yield
     for host in hosts:
-        assert host.run(LIVES) == host.run("cat lives")
+        if host.run("systemctl is-active shoal || true") == "active":
+            assert host.run(LIVES) == host.run("cat lives")
 
 
 def install(version: str) -> str:
@@ -77,25 +79,24 @@ def downtime(host: ScratchSystem) -> list[int]:
     return sorted(map(int, host.run(f"systemctl show --value {times} shoal").split()))
 
 
+def test_package_is_refused_while_the_first_release_runs(hosts: Hosts) -> None:
+    supervisor = f"systemctl show -p MainPID shoal; cat {UNIT}"
+    before = hosts[0].run(supervisor)
+    check_names_both_ways(hosts[0].run(f"! {install(__version__)}"))
+    assert hosts[0].run(supervisor) == before
+    assert hosts[0].run(RUNNING) == "Shoal 0.1.0"
+
+
 def test_the_package_takes_over_the_unit_and_keeps_the_old_etcd(hosts: Hosts) -> None:
+    for host in hosts:
+        host.run("systemctl stop shoal")
     host = hosts[0]
     host.run(f"sed -i 's/shoal host$/& --labels a=b/' {UNIT}")
     host.run(f"{install(__version__)}; test ! -e {UNIT}; systemctl is-enabled shoal")
     assert host.run(RUNNING) == f"Shoal {__version__}"
     assert host.run("shoal --version") == f"shoal {__version__}"
     assert host.run("docker info -f '{{.Labels}}'") == "[a=b]"
-    assert host.run(ETCD) == "/usr/bin/etcd"
-    host.until("shoal upgrade finish 2>&1 | grep 'manager m2 runs 0.1.0'")
-
-
-def test_host_can_downgrade_to_its_checkout(hosts: Hosts) -> None:
-    host = hosts[1]
-    host.run(install(__version__))
-    said = host.run(f"{CHECKOUT}/scripts/install; shoal restart; apt-get purge -y shoal")
-    assert "another installation" in said
-    host.run(f"ln -s {CHECKOUT}/.venv/bin/docker /usr/local/bin; systemctl is-enabled shoal")
-    assert host.run(RUNNING) == "Shoal 0.1.0"
-    host.until("docker node ls")
+    assert host.until(ETCD) == "/usr/bin/etcd"
 
 
 def test_cluster_upgrade_raises_etcd_once_every_manager_has_the_package(
@@ -144,4 +145,4 @@ def test_old_version_is_kept_while_a_process_uses_it(hosts: Hosts) -> None:
 def test_downgraded_host_limits_how_far_others_can_upgrade(hosts: Hosts) -> None:
     hosts[2].run(install(__version__))
     assert hosts[2].run(RUNNING) == f"Shoal {__version__}"
-    assert "which m3 runs" in hosts[0].run(f"! {install(TOO_FAR)}")
+    assert f"runs on m3 ({__version__})" in hosts[0].run(f"! {install(TOO_FAR)}")

@@ -1,7 +1,8 @@
-"""A manager with the Debian package of a release goes to this package, and back."""
+"""A manager with the Debian package of a release goes to this package, in both ways."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -14,10 +15,13 @@ from tests.machine.test_package_upgrade import LIVES, RUNNING, install
 from tests.systems.laptop import Laptop
 from tests.systems.packages import build_native
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
-from tests.upgrade.versions import FIFTH, FOURTH, SECOND, SIXTH, THIRD, unpack
+from tests.upgrade.switching import check_names_both_ways
+from tests.upgrade.versions import FIRST, RELEASES, SECOND, SEVENTH, SIXTH, unpack
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
+_TOO_OLD = [commit for commit in RELEASES if commit not in (FIRST, SEVENTH)]
+"""The releases that have a package, and cannot run beside this version."""
 _OLD_KEEPALIVED = """
 test ! -e /usr/sbin/keepalived; mkdir /etc/keepalived
 echo 'global_defs {}' >/etc/keepalived/keepalived.conf
@@ -38,50 +42,59 @@ def released_package(commit: str) -> Path:
 
 
 @pytest.fixture
-def host(package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
-    """A manager of 0.2.0 with one task."""
+def host(commit: str, package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
+    """A manager of a release with one task."""
     files = [
-        *map(released_package, (SECOND, THIRD, FOURTH, FIFTH, SIXTH)),
+        *map(released_package, {commit, SEVENTH}),
         ROOT / "build/images/busybox-latest.tar",
     ]
     with scratch_system(release_root("bookworm"), tmp_path / "m1", systemd=True) as system:
         connect([system])
-        system.bring(*files)
-        system.run(f"""{WITHOUT_CRUN}; {install("0.2.0")}
+        system.bring(package, *files)
+        system.run(f"""{WITHOUT_CRUN}; {install(RELEASES[commit])}
             docker swarm init --advertise-addr 192.0.2.10; docker load -i busybox-latest.tar
             docker service create -d --init busybox sleep 100000""")
         system.until(f"{LIVES} >lives")
         yield system
 
 
-def test_each_release_upgrades_directly_and_returns_one_version_at_a_time(
-    host, package, tmp_path
-) -> None:
-    def check_runs(version: str) -> None:
-        assert host.run(RUNNING) == f"Shoal {version}"
-        host.until("docker service ls | grep 1/1")
-        assert host.run(LIVES) == host.run("cat lives")
-
+@pytest.fixture
+def upgrade(host: ScratchSystem, package: Path, tmp_path: Path) -> Callable[..., str]:
+    """Runs `shoal cluster upgrade` with this package."""
     laptop = Laptop(tmp_path / "laptop")
     laptop.add_system("m1", host)
-    upgrade = "cluster", "upgrade", "m1", "--package", package
-    host.run(_OLD_KEEPALIVED)
-    said = laptop.shoal(*upgrade)
-    assert (
-        host.run(f"test -x /usr/sbin/keepalived; {_KEEPALIVED_STATE}") == "inactive\ndisabled"
-    )
-    assert said.index("downgrade to 0.4.0 and then to 0.3.0 first") < said.index("Uploading")
-    check_runs(__version__)
-    assert "to 0.4.0 and then to 0.3.0 first" in host.run(f"! {install('0.2.0')}")
-    assert "downgrade all nodes to 0.4.0 first" in host.run(f"! {install('0.3.0')}")
-    check_runs(__version__)
-    for version in ("0.4.0", "0.3.0", "0.2.0", "0.3.0"):
-        host.run(install(version))
-        check_runs(version)
-    assert "downgrade to 0.4.0 first" in laptop.shoal(*upgrade)
-    check_runs(__version__)
-    for version in ("0.4.0", "0.5.0", "0.6.0"):
-        host.run(install(version))
-        check_runs(version)
-        assert "downgrade" not in laptop.shoal(*upgrade)
-        check_runs(__version__)
+    return partial(laptop.shoal, "cluster", "upgrade", "m1", "--package", package)
+
+
+def check_runs(host: ScratchSystem, version: str) -> None:
+    assert host.run(f"{RUNNING}; shoal --version") == f"Shoal {version}\nshoal {version}"
+    host.until("docker service ls | grep 1/1")
+    assert host.run(LIVES) == host.run("cat lives")
+
+
+@pytest.mark.parametrize("commit", _TOO_OLD, ids=RELEASES.get)
+def test_older_release_is_upgraded_only_while_it_is_stopped(host, commit, upgrade) -> None:
+    check_names_both_ways(upgrade(status=1))
+    check_names_both_ways(host.run(f"! {install(__version__)}"))
+    check_runs(host, RELEASES[commit])
+
+    if commit == SECOND:  # whose package does not depend on keepalived
+        host.run(_OLD_KEEPALIVED)
+    host.run("systemctl stop shoal")
+    upgrade()
+    check_runs(host, __version__)
+    if commit == SECOND:
+        state = host.run(f"test -x /usr/sbin/keepalived; {_KEEPALIVED_STATE}")
+        assert state == "inactive\ndisabled"
+
+
+@pytest.mark.parametrize("commit", [SIXTH], ids=RELEASES.get)
+def test_host_goes_through_the_last_release_and_returns_only_to_that(host, upgrade) -> None:
+    host.run(install("0.7.0"))
+    check_runs(host, "0.7.0")
+    upgrade()
+    check_runs(host, __version__)
+    assert "downgraded only as far as 0.7" in host.run(f"! {install('0.6.0')}")
+    check_runs(host, __version__)
+    host.run(install("0.7.0"))
+    check_runs(host, "0.7.0")

@@ -87,6 +87,12 @@ def await_connected(cluster: Cluster, manager: str) -> None:
     )
 
 
+def check_names_both_ways(refusal: str) -> None:
+    said = " ".join(refusal.split())
+    assert "upgrade all nodes to 0.7 first" in said
+    assert "stop Shoal on all hosts" in said
+
+
 def logged(cluster: Cluster, text: str) -> list[str]:
     """Return the log lines of all hosts' daemons that contain this text."""
     return [

@@ -1,4 +1,4 @@
-"""The upgrade guide's step for busy hosts: with a longer heartbeat, tasks stay in place."""
+"""Tasks stay in place although hosts are slow to start the new version."""
 
 import time
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import logged, take
+from tests.upgrade.switching import await_upgraded, logged, start_with, take
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [
@@ -30,6 +30,7 @@ def cluster(seventh: Version) -> Iterator[Cluster]:
 
 
 def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) -> None:
+    """This is the upgrade guide's step for busy hosts."""
     before = cluster.containers()
     cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=15s")
     assert "Heartbeat Period: 15 seconds" in cluster.docker("m1", "info")
@@ -41,3 +42,27 @@ def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) ->
     time.sleep(20)  # a node that has not reconnected is down by then
     assert logged(cluster, '"reason": "node down"') == []
     assert cluster.containers() == before
+
+
+@pytest.mark.parametrize(
+    ("release", "flags"), [("first", ()), ("sixth", ("--mesh",))], indirect=["release"]
+)
+def test_direct_upgrade_keeps_the_tasks_of_hosts_that_start_late(release, flags) -> None:
+    with release_sandbox(release, 3, 1, *flags) as cluster:
+        cluster.load("demo-web-1")
+        cluster.docker("m1", "service", "create", "--name=web", "--replicas=4", "demo/web:1")
+        assert all(cluster.containers_on(host, "web") for host in cluster.hosts)
+        before = cluster.containers()
+        for host in ("m1", "m2", "m3", "w1"):
+            cluster.sandbox("stop", host)
+        time.sleep(20)  # all leases of the release expire
+        for host in ("m1", "m2"):
+            start_with(cluster, host, TODAY)
+        await_upgraded(cluster, ["m1", "m2"])
+        time.sleep(25)  # longer than a node may otherwise be silent
+        for host in ("m3", "w1"):
+            start_with(cluster, host, TODAY)
+        await_upgraded(cluster, list(cluster.hosts))
+        cluster.await_running("m1", "web", 4)
+        assert logged(cluster, '"reason": "node down"') == []
+        assert cluster.containers() == before
