@@ -16,8 +16,8 @@ from tests.polling import eventually
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import (
     await_connected,
-    check_names_both_ways,
     await_upgraded,
+    check_names_both_ways,
     check_no_daemon_failed,
     restart_with,
     start_with,
