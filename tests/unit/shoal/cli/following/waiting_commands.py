@@ -163,7 +163,8 @@ LOG = Lines([LogEvent(lines=("one",)), LogEvent(status=replace(QUEUED, state="de
 GIT = dict.fromkeys((git.SOURCE_STATUS, git.SOURCE_SET, git.SOURCE_SYNC), SOURCE)
 APPS = [
     _rollout("deploy --name shop", api.APP_DEPLOY),
-    _rollout("rollback shop", api.APP_ROLLBACK, UNVERIFIED),
+    _rollout("deploy --name shop --email ops@a.test", api.APP_DEPLOY, UNVERIFIED),
+    _rollout("rollback shop", api.APP_ROLLBACK),
     Row(
         "rollback shop --with-data --yes",
         api.APP_DATA_ROLLBACK,
