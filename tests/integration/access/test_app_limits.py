@@ -38,7 +38,7 @@ def on(network: str, name: str, *aliases: str) -> dict[str, Any]:
     return spec
 
 
-async def test_limit_is_stored_where_an_older_manager_finds_no_user(port: Port) -> None:
+async def test_user_has_one_record_whose_kind_follows_the_limit(port: Port) -> None:
     memory = port.manager.memory
     await port.as_root(
         f"POST {USERS}", {"name": "bob", "role": "deployer", "password": PASSWORD}

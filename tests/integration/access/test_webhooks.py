@@ -12,12 +12,10 @@ from manager.operations.wait_until import wait_until
 from shoal.common.engine_http.client import Client
 from shoal.model.access.records import AppUser
 from shoal.model.access.token_format import parse_token
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.git.sources import GitBranch
 from tests.doubles.git_jobs import GitServer
 from tests.integration.access.port import Port
 from tests.unit.manager.api.manager_api import ME
-from tests.unit.manager.apps.canary_cluster import report_abilities
 
 SOURCE = "/shoal/v1/apps/shop/git"
 
@@ -27,7 +25,6 @@ async def git(port: Port) -> AsyncIterator[GitServer]:
     """A source whose builds never end, in a cluster without the dashboard."""
     manager = port.manager
     manager.agents.sockets[ME] = port.directory / "docker.sock"
-    await report_abilities(manager, OWN_CAPABILITIES)
     async with asyncio.TaskGroup() as group:
         server = GitServer(manager, Client("api", partial(manager.agents.connect, ME)), group)
         server.build_seconds, server.list_seconds = 3600, 0

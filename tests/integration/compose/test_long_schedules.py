@@ -8,11 +8,9 @@ from msgspec.structs import replace
 from manager.apps.commands.single_changes import SingleChanges
 from manager.operations.services import ServiceUpdate
 from manager.orchestration.services import cron_jobs
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import JOB_SCHEDULE, UPDATE_SCHEDULE
 from tests.integration.compose.settings_app import SettingsApp, with_app
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.defined_apps import defined_apps, with_place
 
 LONG = f"0 {'0-23,' * 1000}1 * * *"
@@ -35,7 +33,6 @@ def without_limit():
 
 
 async def deploy_long(app: SettingsApp) -> None:
-    await report_abilities(app.cluster.manager, OWN_CAPABILITIES)
     with without_limit():
         assert (await app.deploy(compose())).succeeded
 
@@ -89,6 +86,5 @@ async def test_app_with_a_long_schedule_is_restored(place):
         await old.schedule()
     place.hand_over()
     async with defined_apps(place) as new:
-        await report_abilities(new.apps.manager, OWN_CAPABILITIES)
         assert (await new.recover()).succeeded
         assert schedules(new.shop) == {LONG}

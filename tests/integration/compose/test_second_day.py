@@ -11,7 +11,6 @@ from manager.apps.commands.start import Start
 from manager.apps.history.versions import stored_versions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.lifecycle import ScaleRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus
 from shoal.model.states import NodeState, TaskState
@@ -19,7 +18,6 @@ from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_kept_files import Shop
 from tests.unit.manager.apps.app_cluster import APP
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_stop_and_start import _run, live, start, stop
 from tests.unit.manager.apps.volumes.test_container_data import Nodes
 from tests.unit.manager.automation.git.git_cluster import GitCluster, with_git
@@ -142,7 +140,6 @@ async def test_restart_says_that_edited_files_need_a_deploy(app: SettingsApp):
 @with_app
 async def test_removal_stops_clients_before_what_they_depend_on(app: SettingsApp):
     cluster = app.cluster
-    await report_abilities(cluster.manager, OWN_CAPABILITIES)
     draining = "image: draining, depends_on: [%s]"  # it takes 25 s to stop
     await app.deploy(compose(db="", api=draining % "db", web=draining % "api"))
     removal = cluster.start(cluster.remover.remove())
@@ -157,7 +154,6 @@ async def test_removal_stops_clients_before_what_they_depend_on(app: SettingsApp
 @with_app
 async def test_removal_does_not_wait_for_ever_for_a_client(app: SettingsApp):
     cluster = app.cluster
-    await report_abilities(cluster.manager, OWN_CAPABILITIES)
     await app.deploy(compose(db="", web="depends_on: [db]"))
     cluster.silenced |= cluster.running("web")
     async with asyncio.timeout(120):
@@ -168,7 +164,6 @@ async def test_removal_does_not_wait_for_ever_for_a_client(app: SettingsApp):
 @with_app
 async def test_removal_waits_for_no_client_on_a_lost_node(app: SettingsApp):
     cluster = app.cluster
-    await report_abilities(cluster.manager, OWN_CAPABILITIES)
     await app.deploy(compose(db="", web="depends_on: [db], stop_grace_period: 1h"))
     cluster.silenced |= (tasks := cluster.running("web"))
     node = cluster.memory.node(cluster.memory.task(*tasks).node_id)
@@ -183,7 +178,6 @@ async def test_removal_waits_for_no_client_on_a_lost_node(app: SettingsApp):
 @with_app
 async def test_interrupted_removal_keeps_its_order_when_it_is_repeated(app: SettingsApp):
     cluster = app.cluster
-    await report_abilities(cluster.manager, OWN_CAPABILITIES)
     await app.deploy(compose(db="", web="image: draining, depends_on: [db]"))
     for _ in range(2):
         with pytest.raises(TimeoutError):

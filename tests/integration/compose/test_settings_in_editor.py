@@ -10,12 +10,10 @@ from manager.apps.history.source_history import app_files
 from manager.apps.history.versions import stored_versions
 from manager.apps.render.values import restored_spec
 from manager.apps.services.service_specs import named
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP, project
-from tests.unit.manager.apps.canary_cluster import report_abilities
 
 SHOP = """\
 services:
@@ -138,7 +136,6 @@ async def test_edits_and_variables_keep_the_networking_of_a_deploy(app: Settings
         found = endpoint_of(app.cluster.service(name).spec).ports
         return [(port.published_port, port.target_port) for port in found]
 
-    await report_abilities(app.cluster.manager, OWN_CAPABILITIES)
     await app.cluster.deploy(project(a={"image": "a", "ports": [BLOG_PORT]}), "blog")
     await app.deploy(LAB)
     source = editor_of(app).source()
@@ -162,7 +159,6 @@ async def test_commands_keep_the_networking_of_an_earlier_release(app: SettingsA
         text.replace(", links: [db]", "").replace('"8080-8089:${PORT:-80}"', whole)
     )
     before = networking()
-    await report_abilities(app.cluster.manager, OWN_CAPABILITIES)
     assert not (await app.deploy(text)).changed
     for step in (
         lambda: app.set(TAG="2"),

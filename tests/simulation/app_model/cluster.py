@@ -19,7 +19,6 @@ from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
@@ -40,7 +39,7 @@ from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of
 from tests.unit.manager.apps.canary_cluster import (
     CanaryCluster,
     await_no_certificates,
-    report_abilities,
+    report_ingress_label,
 )
 
 
@@ -160,9 +159,8 @@ async def running_cluster() -> AsyncIterator[Cluster]:
     ):
         cluster = Cluster(manager, group, await server.protocol_factory())
         stop_listening = manager.memory.listen(cluster.on_events)
-        await cluster.report_sharing()
         await cluster.change_leader()
-        await report_abilities(manager, OWN_CAPABILITIES)
+        await report_ingress_label(manager)
         await manager.operations.ingress.turn_on(IngressSpec())
         group.create_task(cluster.canaries.visit())
         await asyncio.sleep(5)

@@ -24,7 +24,7 @@ from manager.apps.intents.kinds import Intent
 from manager.state.serving import is_unhealthy
 from manager.state.slot_marks import kept_predecessor
 from manager.store import keys
-from manager.store.codec import RoutesRecord, encode
+from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal import __version__
 from shoal.model.api.apps.deploys import (
@@ -168,13 +168,6 @@ class AppCluster:
         with pytest.raises(UnconfirmedRisks) as raised:
             await self.deploy(document, **options)
         return raised.value.risks
-
-    async def report_sharing(self, without: str = "") -> None:
-        """Enable image sharing on all nodes except `without`, which acts as older."""
-        for node in list(self.memory.nodes()):
-            record = RoutesRecord(shares_images=node.hostname != without)
-            put = Put(keys.routes_key(node.id).encode(), encode(record))
-            await self.manager.etcd.client().txn((), (put,))
 
     async def roll_out(
         self, target: Intent, patience: int, deployer: Deployer | None = None
@@ -321,7 +314,6 @@ def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], Non
         ):
             cluster = AppCluster(manager, agents)
             cluster.deciding = deciding
-            await cluster.report_sharing()
             stop_listening = manager.memory.listen(cluster.on_events)
             try:
                 await test(cluster)

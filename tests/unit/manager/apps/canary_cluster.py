@@ -15,7 +15,6 @@ from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
@@ -136,10 +135,10 @@ def _reads(requests: int, failed: int = 0) -> Side:
     return Side(reads=Totals(requests=requests, failed=failed, durations=(requests - failed,)))
 
 
-async def report_abilities(manager: Manager, *entries: tuple[str, str]) -> None:
-    """Let all nodes report that they can run the ingress, and these plugin entries."""
+async def report_ingress_label(manager: Manager) -> None:
+    """Let all nodes report that they can run the ingress."""
     for node in list(manager.memory.nodes()):
-        engine = EngineDescription(labels={CAPABLE_LABEL: "true"}, plugins=entries)
+        engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
         report = NodeReport(description=replace(node.description, engine=engine), addr="")
         await manager.kv.txn((), (Put(keys.describe_key(node.id).encode(), encode(report)),))
     await asyncio.sleep(1)
@@ -151,7 +150,7 @@ def await_no_certificates(manager: Manager) -> None:
 
 
 async def turn_on_ingress(manager: Manager) -> None:
-    await report_abilities(manager, OWN_CAPABILITIES)
+    await report_ingress_label(manager)
     await manager.operations.ingress.turn_on(IngressSpec())
 
 

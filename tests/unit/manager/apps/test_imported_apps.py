@@ -150,7 +150,6 @@ async def test_job_whose_image_the_import_did_not_find_waits_unless_it_is_built(
     assert (await cluster.deploy(project(seed=JOB))).succeeded
     assert "Shoal cannot tell whether its image has changed" in cluster.notices
     assert runs(cluster) == 0
-    await cluster.report_sharing()
     built = project(seed=JOB | {"build": {"context": "."}})
     assert (await cluster.deploy(built, images={"seed": "once"})).succeeded
     assert runs(cluster) == 1

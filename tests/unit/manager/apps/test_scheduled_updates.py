@@ -19,7 +19,6 @@ from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.backups.take_over import PendingTakeOver
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, InvalidArgument
@@ -27,10 +26,9 @@ from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 from shoal.model.states import Availability
-from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project, simulated
 from tests.unit.manager.apps.canary_cluster import (
     CanaryCluster,
-    report_abilities,
     web,
     with_canaries,
 )
@@ -40,7 +38,6 @@ from tests.unit.manager.apps.test_updates import (
     contents,
     deploy_files,
     update,
-    upgraded,
 )
 
 WEB = {"image": "web", "deploy": {"labels": {UPDATE_SCHEDULE: "@yearly"}}}
@@ -68,7 +65,7 @@ def alert(shop: AppCluster) -> str:
     )
 
 
-@upgraded
+@simulated
 async def test_schedule_moves_only_labeled_services_when_due(shop: AppCluster) -> None:
     await deploy_files(
         shop, project(web=WEB, plain="web", once=WEB | {"pull_policy": "missing"})
@@ -86,7 +83,7 @@ async def test_schedule_moves_only_labeled_services_when_due(shop: AppCluster) -
     assert not shop.memory.all_keyed(ScheduledUpdates)
 
 
-@upgraded
+@simulated
 async def test_invalid_or_frequent_schedule_is_refused(shop: AppCluster) -> None:
     for text, why in (
         ("* * * * *", "once an hour"),
@@ -99,7 +96,7 @@ async def test_invalid_or_frequent_schedule_is_refused(shop: AppCluster) -> None
             )
 
 
-@upgraded
+@simulated
 async def test_failed_digest_is_a_problem_until_the_tag_moves_on(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     shop.moved = {"web": "crash"}
@@ -115,7 +112,7 @@ async def test_failed_digest_is_a_problem_until_the_tag_moves_on(shop: AppCluste
     assert (contents(shop, "web"), alert(shop)) == (["new"], "")
 
 
-@upgraded
+@simulated
 async def test_rolled_back_digest_is_skipped_after_its_versions_are_gone(
     shop: AppCluster,
 ) -> None:
@@ -137,7 +134,7 @@ async def test_rolled_back_digest_is_skipped_after_its_versions_are_gone(
 
 
 @pytest.mark.release
-@upgraded
+@simulated
 async def test_rolled_back_digest_is_skipped_after_many_updates_of_another_service(
     shop: AppCluster,
 ) -> None:
@@ -153,7 +150,7 @@ async def test_rolled_back_digest_is_skipped_after_many_updates_of_another_servi
     assert contents(shop, "web") == ["web"]
 
 
-@upgraded
+@simulated
 async def test_failed_migration_holds_back_its_service_in_later_runs(shop: AppCluster) -> None:
     await shop.deploy(project(migrate=WEB | {"image": "job"}, web=MIGRATED | WEB))
     shop.moved = {"job": "crash", "web": "new"}
@@ -166,7 +163,7 @@ async def test_failed_migration_holds_back_its_service_in_later_runs(shop: AppCl
     assert (contents(shop, "migrate", "web"), alert(shop)) == (["job", "web"], "")
 
 
-@upgraded
+@simulated
 async def test_registry_failure_is_a_problem_and_is_retried_briefly(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     shop.release = None
@@ -181,7 +178,7 @@ async def test_registry_failure_is_a_problem_and_is_retried_briefly(shop: AppClu
     assert (list(shop.versions()), alert(shop)) == ([1, 2], "")
 
 
-@upgraded
+@simulated
 async def test_update_without_changes_ends_the_problem_of_a_failed_lookup(
     shop: AppCluster,
 ) -> None:
@@ -195,7 +192,7 @@ async def test_update_without_changes_ends_the_problem_of_a_failed_lookup(
     assert not alert(shop)
 
 
-@upgraded
+@simulated
 async def test_schedule_waits_for_a_users_rollout(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     deploy = shop.start(shop.deploy(project(web=WEB, db="slow")))
@@ -206,7 +203,7 @@ async def test_schedule_waits_for_a_users_rollout(shop: AppCluster) -> None:
     assert (contents(shop, "web"), alert(shop)) == (["new"], "")
 
 
-@upgraded
+@simulated
 async def test_two_apps_update_at_a_time_under_changing_leaders(shop: AppCluster) -> None:
     for app in "abcde":
         await shop.deploy(project(web=WEB), app)
@@ -220,7 +217,7 @@ async def test_two_apps_update_at_a_time_under_changing_leaders(shop: AppCluster
     assert results == {(2, True)}
 
 
-@upgraded
+@simulated
 async def test_schedule_accepts_no_risky_change(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     shop.release = 2
@@ -232,7 +229,7 @@ async def test_schedule_accepts_no_risky_change(shop: AppCluster) -> None:
     assert list(shop.versions()) == [1]
 
 
-@upgraded
+@simulated
 async def test_app_with_data_needs_a_backup_schedule(shop: AppCluster) -> None:
     data = {"volumes": [{"type": "volume", "source": "data", "target": "/data"}]}
     await shop.deploy(project(web=WEB | data) | {"volumes": {"data": {}}})
@@ -245,7 +242,7 @@ async def test_app_with_data_needs_a_backup_schedule(shop: AppCluster) -> None:
     assert not alert(shop)
 
 
-@upgraded
+@simulated
 async def test_label_does_not_reach_a_privileged_migration(shop: AppCluster) -> None:
     shop.completes_jobs = True
     job = {"image": "web", "cap_add": ["SYS_ADMIN"]}
@@ -256,7 +253,7 @@ async def test_label_does_not_reach_a_privileged_migration(shop: AppCluster) -> 
     assert list(shop.versions()) == [1]
 
 
-@upgraded
+@simulated
 async def test_restored_cluster_updates_only_after_its_take_over(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     await lead(shop, 2)
@@ -273,7 +270,7 @@ async def test_restored_cluster_updates_only_after_its_take_over(shop: AppCluste
     assert contents(shop, "web") == ["new"]
 
 
-@upgraded
+@simulated
 async def test_updates_do_not_replace_the_commit_of_a_git_source(shop: AppCluster) -> None:
     commit = Commit(id="c" * 40)
     await shop.deploy(project(web="web"), commit=commit)
@@ -298,7 +295,6 @@ async def test_updates_do_not_replace_the_commit_of_a_git_source(shop: AppCluste
 @with_canaries
 async def test_held_canary_stays_and_failed_canary_rejects_its_digest(cluster: CanaryCluster):
     shop, document = cluster.shop, project(web=web("web") | WEB)
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(document)
     cluster.is_bad = lambda spec: content_of(image_of(spec)) == "bad"
     shop.moved = {"web": "bad"}
@@ -313,7 +309,7 @@ async def test_held_canary_stays_and_failed_canary_rejects_its_digest(cluster: C
     assert shop.versions() == {1: "deployed", 2: "failed", 3: "held"}
 
 
-@upgraded
+@simulated
 async def test_image_is_not_tried_while_its_service_has_no_node(shop: AppCluster) -> None:
     placed = WEB["deploy"] | {"placement": {"constraints": ["node.hostname==m2"]}}
     await shop.deploy(project(web=WEB | {"deploy": placed}))
@@ -333,7 +329,6 @@ def test_image_whose_pull_failed_is_tried_again(service, fault) -> None:
     @with_canaries
     async def run(cluster: CanaryCluster) -> None:
         shop = cluster.shop
-        await report_abilities(shop.manager, OWN_CAPABILITIES)
         await shop.deploy(project(web=service))
         shop.moved, shop.start_fault = {"web": "new"}, lambda _: fault
         await run_schedule(shop, 200)
@@ -345,7 +340,7 @@ def test_image_whose_pull_failed_is_tried_again(service, fault) -> None:
     run()
 
 
-@upgraded
+@simulated
 async def test_label_that_is_added_after_a_rollback_skips_its_digest(shop: AppCluster) -> None:
     await shop.deploy(project(web="web"))
     shop.moved = {"web": "new"}
@@ -359,7 +354,7 @@ async def test_label_that_is_added_after_a_rollback_skips_its_digest(shop: AppCl
     assert (contents(shop, "web"), alert(shop)) == (["web"], "")
 
 
-@upgraded
+@simulated
 async def test_withdrawn_tag_holds_back_only_services_that_need_it(shop: AppCluster) -> None:
     shop.completes_jobs = True
     await shop.deploy(project(web=WEB, migrate=WEB | {"image": "job"}, api=WEB | MIGRATED))

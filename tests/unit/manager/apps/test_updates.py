@@ -17,7 +17,6 @@ from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import UpdateRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, PermissionDenied
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -29,21 +28,10 @@ from tests.unit.manager.apps.app_cluster import (
     project,
     simulated,
 )
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.rollout.test_rollout_rights import DEPLOYER, account, caller
 
 DIGEST = "sha256:" + "a" * 64
 MIGRATED = after("app", "migrate", "completed_successfully")
-
-
-def upgraded(test):
-    """Like `simulated`, with nodes that report the capabilities of this release."""
-
-    async def run(shop: AppCluster) -> None:
-        await report_abilities(shop.manager, OWN_CAPABILITIES)
-        await test(shop)
-
-    return simulated(run)
 
 
 async def deploy_files(shop: AppCluster, document: dict, **options):
@@ -75,7 +63,7 @@ def first_task_time(shop: AppCluster, key: str):
     return min(shop.memory.task(task).created_at for task in shop.running(key))
 
 
-@upgraded
+@simulated
 async def test_update_moves_only_moved_tags_and_a_deploy_agrees(shop: AppCluster) -> None:
     document = project(web="web", db="db", pc={"image": "web", "platform": "linux/amd64"})
     shop.platforms = [{"architecture": "amd64", "os": "linux"}]
@@ -97,7 +85,7 @@ async def test_update_moves_only_moved_tags_and_a_deploy_agrees(shop: AppCluster
     assert contents(shop, "web") == ["web"]
 
 
-@upgraded
+@simulated
 async def test_built_images_digests_and_hotfixes_follow_no_tag(shop: AppCluster) -> None:
     document = project(
         built={"image": "own", "build": "."},
@@ -123,14 +111,14 @@ async def test_built_images_digests_and_hotfixes_follow_no_tag(shop: AppCluster)
         await update(shop, "exact")
 
 
-@upgraded
+@simulated
 async def test_built_image_is_known_by_its_name_without_files(shop: AppCluster) -> None:
     await shop.deploy(project(web={"build": {"context": "."}}), images={"web": "shop-web"})
     shop.release = 2
     assert "no running service of shop follows a tag" in (await update(shop)).summary
 
 
-@upgraded
+@simulated
 async def test_lookup_uses_stored_login_and_its_failure_is_an_error(shop: AppCluster) -> None:
     login = RegistryAuth(username="ann", password="secret")
     await shop.deploy(project(web="registry.test/web"), credentials={"registry.test": login})
@@ -142,7 +130,7 @@ async def test_lookup_uses_stored_login_and_its_failure_is_an_error(shop: AppClu
         await update(shop)
 
 
-@upgraded
+@simulated
 async def test_order_holds_across_an_unchanged_service(shop: AppCluster) -> None:
     await shop.deploy(project(db="db", api=after("api", "db"), web=after("web", "api")))
     shop.moved, api = {"db": "slow", "web": "new"}, shop.running("api")
@@ -151,7 +139,7 @@ async def test_order_holds_across_an_unchanged_service(shop: AppCluster) -> None
     assert shop.running("api") == api
 
 
-@upgraded
+@simulated
 async def test_dependents_with_restart_and_sidecars_get_new_tasks(shop: AppCluster) -> None:
     document = project(
         db="db",
@@ -167,7 +155,7 @@ async def test_dependents_with_restart_and_sidecars_get_new_tasks(shop: AppClust
     assert [key for key in before if shop.running(key) == before[key]] == ["calm"]
 
 
-@upgraded
+@simulated
 async def test_service_waits_for_its_migration_at_each_try(shop: AppCluster) -> None:
     shop.completes_jobs = True
     await shop.deploy(project(migrate="app", web=MIGRATED, worker="app"))
@@ -181,7 +169,7 @@ async def test_service_waits_for_its_migration_at_each_try(shop: AppCluster) -> 
     assert "service worker also uses app:latest" in shop.notices
 
 
-@upgraded
+@simulated
 async def test_paused_update_is_never_called_up_to_date(shop: AppCluster) -> None:
     await shop.deploy(
         project(web={"image": "web", "deploy": {"update_config": {"parallelism": 1}}})
@@ -191,7 +179,7 @@ async def test_paused_update_is_never_called_up_to_date(shop: AppCluster) -> Non
         assert not (await update(shop)).succeeded
 
 
-@upgraded
+@simulated
 async def test_update_yields_to_a_deploy_that_began_during_its_lookup(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", db="db"))
     shop.moved = {"web": "new"}
@@ -203,7 +191,7 @@ async def test_update_yields_to_a_deploy_that_began_during_its_lookup(shop: AppC
     assert (await deploy).succeeded
 
 
-@upgraded
+@simulated
 async def test_deployer_updates_no_privileged_service(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", vpn={"image": "vpn", "cap_add": ["SYS_ADMIN"]}))
     await shop.manager.create(account(*DEPLOYER))
@@ -214,7 +202,7 @@ async def test_deployer_updates_no_privileged_service(shop: AppCluster) -> None:
         assert (await update(shop, "web")).changed
 
 
-@upgraded
+@simulated
 async def test_withdrawn_tag_names_the_command_for_other_services(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", db="db", cache="cache"))
     shop.moved, shop.withdrawn = {"web": "new"}, {"cache"}

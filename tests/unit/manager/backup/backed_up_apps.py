@@ -348,7 +348,6 @@ async def backed_up_apps(storage: Storage | None = None):
         asyncio.TaskGroup() as group,
     ):
         cluster = AppCluster(manager, group)
-        await cluster.report_sharing()
         stop_listening = manager.memory.listen(cluster.on_events)
         apps = BackedUpApps(cluster, group, storage or Storage())
         for node in HOSTNAMES:

@@ -10,13 +10,11 @@ from manager.apps.history.version_backups import kept_backups
 from manager.state.view import is_stopped
 from shoal.model.api.apps.deploys import DataRollbackRequest, DeployRequest
 from shoal.model.apps.backup_or_restore import BackupRule, DataWork
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import after
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import BackedUpApps, app_with, simulated
 
 
@@ -89,7 +87,6 @@ class MigratingApp:
 
 def with_shop(test):
     async def run(apps: BackedUpApps) -> None:
-        await report_abilities(apps.manager, OWN_CAPABILITIES)
         await apps.deploy(release("web:1"))
         await apps.schedule(cron="@daily")
         apps.write(shop_db="rows", shop_files="photos")

@@ -14,10 +14,7 @@ from manager.backup.storage.repository_retention import expired
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.repositories import Retention
 from shoal.model.apps.backup_or_restore import BackupRule
-from shoal.model.capabilities import OWN_CAPABILITIES
-from shoal.model.errors import FailedPrecondition, InvalidArgument
 from tests.polling import until
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import HOUR
 from tests.unit.manager.backup.migrating_app import release, with_shop
 
@@ -144,15 +141,6 @@ async def test_new_leader_finishes_backup(shop):
 
 
 @with_shop
-async def test_older_manager_refuses_update_but_only_warns_deploy(shop):
-    await report_abilities(shop.apps.manager, (OWN_CAPABILITIES[0], "VOLUME_BACKUPS"))
-    with pytest.raises(FailedPrecondition, match="upgrade m1"):
-        await shop.update()
-    assert (await shop.cluster.deploy(release("web:2"))).succeeded
-    assert "warning: the volumes of shop are not backed up first" in shop.cluster.notices
-
-
-@with_shop
 async def test_parallel_updates_share_one_backup(shop):
     first = shop.cluster.start(shop.update())
     assert (await shop.update()).succeeded
@@ -245,16 +233,6 @@ async def test_deploy_does_not_blame_a_backup_that_no_leader_began(shop):
     shop.apps.leader.cancel()
     assert (await shop.cluster.deploy(release("web:2"))).succeeded
     assert "still waiting for the leader to start it" in shop.cluster.notices
-
-
-@with_shop
-async def test_older_manager_refuses_the_flag_and_the_label(shop):
-    older = OWN_CAPABILITIES[1].replace("BACKUP_WAIT", "")
-    await report_abilities(shop.apps.manager, (OWN_CAPABILITIES[0], older))
-    with pytest.raises(FailedPrecondition, match=r"--backup-wait needs Shoal 0\.7"):
-        await shop.cluster.deploy(release("web:2"), backup_wait=300)
-    with pytest.raises(InvalidArgument, match=r"shoal\.backup\.wait, which needs Shoal 0\.7"):
-        await shop.cluster.deploy(waiting("web:2", "5m"))
 
 
 @with_shop

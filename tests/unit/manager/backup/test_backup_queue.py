@@ -13,10 +13,8 @@ from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.common.aio.copy_watch import unmeasured
 from shoal.model.api.volume_backups import BackupRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import NodeReport
 from tests.polling import until
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 
 GIGABYTE = 10**9
@@ -72,7 +70,6 @@ def test_due_job_starts_or_waits_or_displaces_another(due, running, gigabytes, o
 
 async def start_long_backups(apps, *volumes: str) -> None:
     """Run `shop` and `album` on one node, and begin backups of `album` that take a day."""
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await apps.deploy(app_with("data", on="w1"))
     await apps.deploy(app_with(*volumes, on="w1"), "album")
     apps.disks.seconds = 2
@@ -132,7 +129,6 @@ async def test_check_that_gave_way_is_resumed(apps):
 
 @simulated
 async def test_backup_for_an_earlier_deploy_does_not_count_as_begun(apps):
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await apps.deploy(app_with("data"))
     await apps.schedule(cron="* * * * *")
     apps.disks.seconds = HOUR

@@ -7,9 +7,7 @@ import pytest
 from manager.backup.volume_restore.restore_requests import cancel_restore
 from manager.state.view import is_stopped
 from shoal.model.backups.recreation import LostDataRequest, StartRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from tests.unit.manager.apps.app_cluster import EXIT, after
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_stop_and_start import stop
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 from tests.unit.manager.backup.defined_apps import defined_apps, with_place
@@ -48,7 +46,6 @@ def crashing_db(task):
 
 async def backed_up(apps, condition: str = "healthy") -> None:
     """`web` has a volume of its own, and needs the slow `data` through a finished job."""
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     document = app_with("data", "web")
     services = document["services"]
     services["data"]["image"] = "slow"

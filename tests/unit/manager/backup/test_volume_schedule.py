@@ -18,13 +18,11 @@ from shoal.model.api.repositories import Retention
 from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import BackupRequest
 from shoal.model.backups.volume_backups import VolumeBackupRecord, VolumeSchedule
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import FailedPrecondition, NotFound
 from tests.polling import until
 from tests.simulation.virtual_time import run_virtually
-from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.backup.backed_up_apps import (
     HOUR,
     MINUTE,
@@ -37,8 +35,6 @@ from tests.unit.manager.backup.backed_up_apps import (
 
 async def deploy_untested(apps, *services: str) -> None:
     """A restore test also lists the snapshots, and postpones the thinning."""
-    for node in list(apps.memory.nodes()):  # managers before 0.4 reject the label
-        await describe(apps.manager, node.id, plugins=(OWN_CAPABILITIES,))
     await apps.deploy(app_with(*services, deploy={"labels": {"shoal.backup.test": "false"}}))
 
 

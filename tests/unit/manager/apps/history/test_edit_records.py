@@ -21,7 +21,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders, leave, stored
-from tests.unit.manager.apps.test_updates import deploy_files, update, upgraded
+from tests.unit.manager.apps.test_updates import deploy_files, update
 
 
 async def docker_writes(shop: AppCluster, spec: ServiceSpec, *, is_stack: bool = False) -> None:
@@ -52,7 +52,7 @@ async def edit_image_in_file(shop: AppCluster) -> ServiceSpec:
     return shop.service("web").spec
 
 
-@upgraded
+@simulated
 async def test_image_set_after_a_failed_rollback_to_it_is_a_hotfix(shop: AppCluster) -> None:
     edited = await edit_image_in_file(shop)
     shop.release = 2
@@ -65,7 +65,7 @@ async def test_image_set_after_a_failed_rollback_to_it_is_a_hotfix(shop: AppClus
     assert why_fixed(shop) is Fixed.HOTFIX
 
 
-@upgraded
+@simulated
 async def test_image_set_after_the_clock_went_back_is_a_hotfix(shop: AppCluster) -> None:
     edited = await edit_image_in_file(shop)
     shop.release, now = 2, shop.manager.clock.now
@@ -76,7 +76,7 @@ async def test_image_set_after_the_clock_went_back_is_a_hotfix(shop: AppCluster)
     assert why_fixed(shop) is Fixed.HOTFIX
 
 
-@upgraded
+@simulated
 async def test_image_that_an_older_manager_sets_again_is_a_hotfix(shop: AppCluster) -> None:
     await edit_image_in_file(shop)
     now = shop.manager.clock.now()

@@ -19,10 +19,10 @@ from shoal.model.defaults import image_of
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, content_of, project, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 from tests.unit.manager.apps.history.test_edit_records import docker_writes
-from tests.unit.manager.apps.test_updates import MIGRATED, contents, update, upgraded
+from tests.unit.manager.apps.test_updates import MIGRATED, contents, update
 
 WEB = project(web="web")
 
@@ -56,7 +56,7 @@ each_rollback = pytest.mark.parametrize(
 
 @each_rollback
 def test_deploy_keeps_the_running_image_until_the_tag_moves(roll_back) -> None:
-    @upgraded
+    @simulated
     async def run(shop: AppCluster) -> None:
         shop.platforms = [{"architecture": "amd64", "os": "linux"}]
         await take_bad_image(shop)
@@ -74,7 +74,7 @@ def test_deploy_keeps_the_running_image_until_the_tag_moves(roll_back) -> None:
 
 @each_rollback
 def test_update_of_the_service_ends_the_rejection(roll_back) -> None:
-    @upgraded
+    @simulated
     async def run(shop: AppCluster) -> None:
         await take_bad_image(shop)
         await roll_back(shop)
@@ -89,7 +89,7 @@ def test_update_of_the_service_ends_the_rejection(roll_back) -> None:
 
 @each_rollback
 def test_second_rollback_returns_to_the_image_for_good(roll_back) -> None:
-    @upgraded
+    @simulated
     async def run(shop: AppCluster) -> None:
         await take_bad_image(shop)
         await roll_back(shop)
@@ -103,7 +103,7 @@ def test_second_rollback_returns_to_the_image_for_good(roll_back) -> None:
 
 @each_rollback
 def test_rollback_of_an_unfinished_update_rejects_its_image(roll_back) -> None:
-    @upgraded
+    @simulated
     async def run(shop: AppCluster) -> None:
         await shop.deploy(WEB)
         shop.moved = {"web": "slow"}
@@ -117,7 +117,7 @@ def test_rollback_of_an_unfinished_update_rejects_its_image(roll_back) -> None:
     run()
 
 
-@upgraded
+@simulated
 async def test_rollback_of_an_older_manager_lasts_until_the_app_is_removed(
     shop: AppCluster,
 ) -> None:
@@ -133,7 +133,7 @@ async def test_rollback_of_an_older_manager_lasts_until_the_app_is_removed(
     assert not shop.memory.all_keyed(RolledBackImages)
 
 
-@upgraded
+@simulated
 async def test_record_keeps_few_images_and_only_of_used_tags(shop: AppCluster) -> None:
     await shop.deploy(WEB)
     images = (f"{name}:latest@sha256:{n:064}" for n in range(30) for name in ("web", "gone"))
@@ -142,7 +142,7 @@ async def test_record_keeps_few_images_and_only_of_used_tags(shop: AppCluster) -
     assert len(shop.memory.keyed(RolledBackImages, APP).images) == KEPT_PER_TAG
 
 
-@upgraded
+@simulated
 async def test_new_and_renamed_services_get_the_kept_image(shop: AppCluster) -> None:
     shop.completes_jobs = True
     await take_bad_image(shop)
@@ -157,7 +157,7 @@ async def test_new_and_renamed_services_get_the_kept_image(shop: AppCluster) -> 
     assert contents(shop, "migrate", "site", "side") == ["bad", "bad", "web"]
 
 
-@upgraded
+@simulated
 async def test_changed_digest_or_tag_is_obeyed(shop: AppCluster) -> None:
     await take_bad_image(shop)
     for image in (image_of(shop.service("web").spec), "web:2", "web:2"):
@@ -167,7 +167,7 @@ async def test_changed_digest_or_tag_is_obeyed(shop: AppCluster) -> None:
     assert "gets the image of web:2 that was rolled back before" in shop.notices
 
 
-@upgraded
+@simulated
 async def test_built_image_is_deployed_again(shop: AppCluster) -> None:
     document = project(web={"image": "web", "build": {"context": "."}}, worker="web")
     await take_bad_image(shop, document, images={"web": "web"})
@@ -177,7 +177,7 @@ async def test_built_image_is_deployed_again(shop: AppCluster) -> None:
     assert "rolled back" not in shop.notices
 
 
-@upgraded
+@simulated
 async def test_failed_deploy_is_retried_until_the_user_rolls_it_back(shop: AppCluster) -> None:
     document = project(web={"image": "web", "pull_policy": "always"}, api="api")
     await shop.deploy(document)
@@ -205,7 +205,7 @@ async def test_aborted_canary_is_rejected_but_a_superseded_one_is_not(cluster: C
     assert contents(shop, "web") == ["new"]
 
 
-@upgraded
+@simulated
 async def test_outdated_marks_the_digest_that_was_rolled_back(shop: AppCluster) -> None:
     await take_bad_image(shop)
     await shop.rollback()
@@ -218,7 +218,7 @@ async def test_outdated_marks_the_digest_that_was_rolled_back(shop: AppCluster) 
         assert image.rejected == ("rolled back" in image.note) == is_rejected
 
 
-@upgraded
+@simulated
 async def test_data_upgrade_asks_only_for_the_image_of_postgres(shop: AppCluster) -> None:
     document = project(web="web", db="postgres")
     await shop.deploy(document)
@@ -239,7 +239,7 @@ async def remove_service(shop: AppCluster) -> None:
 
 @pytest.mark.parametrize("interrupt", [set_hotfix, remove_service])
 def test_unchanged_tag_returns_to_its_last_deployed_image(interrupt) -> None:
-    @upgraded
+    @simulated
     async def run(shop: AppCluster) -> None:
         await take_bad_image(shop)
         await shop.rollback()
@@ -251,7 +251,7 @@ def test_unchanged_tag_returns_to_its_last_deployed_image(interrupt) -> None:
     run()
 
 
-@upgraded
+@simulated
 async def test_return_to_a_tag_is_no_downgrade_to_its_old_image(shop: AppCluster) -> None:
     await take_bad_image(shop)
     await shop.rollback()
@@ -261,7 +261,7 @@ async def test_return_to_a_tag_is_no_downgrade_to_its_old_image(shop: AppCluster
     assert "rolled back before" in shop.notices
 
 
-@upgraded
+@simulated
 async def test_service_does_not_inherit_another_rolled_back_image(shop: AppCluster) -> None:
     await take_bad_image(shop, project(web="web", worker="web"))
     await docker_rollback(shop)
@@ -282,7 +282,7 @@ def fail_next_task(shop: AppCluster) -> None:
     shop.start_fault = lambda _: faults.pop() if faults else None
 
 
-@upgraded
+@simulated
 async def test_record_outlasts_a_failed_update_to_its_image(shop: AppCluster) -> None:
     await take_bad_image(shop)
     await shop.rollback()
@@ -291,7 +291,7 @@ async def test_record_outlasts_a_failed_update_to_its_image(shop: AppCluster) ->
     assert stored_contents(shop) == ["bad"]
 
 
-@upgraded
+@simulated
 async def test_record_of_a_failed_rollback_has_only_changed_images(shop: AppCluster) -> None:
     await take_bad_image(shop, project(web="web", api="api"))
     fail_next_task(shop)
@@ -309,14 +309,14 @@ async def test_record_of_an_abort_has_only_changed_images(cluster: CanaryCluster
     assert stored_contents(shop) == ["bad"]
 
 
-@upgraded
+@simulated
 async def test_record_ignores_a_stack_deploy_of_an_earlier_image(shop: AppCluster) -> None:
     await take_bad_image(shop)
     await docker_writes(shop, shop.service("web").previous_spec, is_stack=True)
     assert (contents(shop, "web"), stored_contents(shop)) == (["web"], [])
 
 
-@upgraded
+@simulated
 async def test_update_keeps_a_hotfix_that_a_rollback_has_restored(shop: AppCluster) -> None:
     await shop.deploy(WEB)
     for digit in "12":
@@ -327,7 +327,7 @@ async def test_update_keeps_a_hotfix_that_a_rollback_has_restored(shop: AppClust
         await update(shop, "web")
 
 
-@upgraded
+@simulated
 async def test_failed_deploy_is_retried_after_a_rollback_without_changes(shop: AppCluster):
     await shop.deploy(WEB)
     shop.moved = {"web": "new"}

@@ -7,11 +7,10 @@ import pytest
 from manager.apps.api_views.app import app_status
 from shoal.model.defaults import is_job
 from shoal.model.states import TaskState
-from tests.unit.manager.apps.app_cluster import APP, after, project
+from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 from tests.unit.manager.apps.lifecycle.test_ended_services import EXIT_0, VOLUMES, end
 from tests.unit.manager.apps.lifecycle.test_one_shots import task_states
 from tests.unit.manager.apps.test_stop_and_start import DB, restart, scale, start, stop
-from tests.unit.manager.apps.test_updates import upgraded
 
 
 def workers(image="worker", deploy=None, **settings):
@@ -22,7 +21,7 @@ def workers(image="worker", deploy=None, **settings):
 @pytest.mark.parametrize("deploy", [{"replicas": 3}, {"mode": "global"}])
 @pytest.mark.parametrize("command", ["deploy", "update", "start", "stop, start", "restart"])
 def test_replica_stays_ended_until_a_command_brings_it_back(command, deploy):
-    @upgraded
+    @simulated
     async def run(shop):
         await shop.deploy(workers(deploy=deploy))
         count = len(shop.running("worker"))
@@ -44,7 +43,7 @@ def test_replica_stays_ended_until_a_command_brings_it_back(command, deploy):
     run()
 
 
-@upgraded
+@simulated
 async def test_other_replicas_are_restarted_and_scaled_and_the_owner_is_told(shop):
     await shop.deploy(workers())
     await end(shop, "worker", EXIT_0)
@@ -61,7 +60,7 @@ async def test_other_replicas_are_restarted_and_scaled_and_the_owner_is_told(sho
     assert (len(shop.running("worker")), shop.notices) == (2, "")
 
 
-@upgraded
+@simulated
 async def test_batch_becomes_a_job_when_its_last_replica_exits_however_late(shop):
     await shop.deploy(workers())
     for _ in range(3):
@@ -73,7 +72,7 @@ async def test_batch_becomes_a_job_when_its_last_replica_exits_however_late(shop
     assert task_states(shop, "worker") == [TaskState.COMPLETE] * 3
 
 
-@upgraded
+@simulated
 async def test_replica_of_a_worker_that_has_run_for_ten_minutes_is_restarted(shop):
     await shop.deploy(workers())
     await asyncio.sleep(700)
@@ -81,7 +80,7 @@ async def test_replica_of_a_worker_that_has_run_for_ten_minutes_is_restarted(sho
     assert len(shop.running("worker")) == 3
 
 
-@upgraded
+@simulated
 async def test_deploy_brings_back_a_replica_with_a_restart_key_unless_it_has_data(shop):
     mailer = {"image": "mailer", "restart": "on-failure", "deploy": {"replicas": 3}}
     document = workers(restart="no")
@@ -97,7 +96,7 @@ async def test_deploy_brings_back_a_replica_with_a_restart_key_unless_it_has_dat
     )
 
 
-@upgraded
+@simulated
 async def test_setup_step_that_is_awaited_healthy_becomes_a_job(shop):
     await shop.deploy(project(certificates="tool", search=after("search", "certificates")))
     await end(shop, "certificates", EXIT_0)

@@ -7,12 +7,11 @@ from msgspec.structs import replace
 
 from shoal.model.changes import Update
 from shoal.model.states import Availability, TaskState
-from tests.unit.manager.apps.app_cluster import after, project
+from tests.unit.manager.apps.app_cluster import after, project, simulated
 from tests.unit.manager.apps.lifecycle.test_one_shots import states, task_states
 from tests.unit.manager.apps.lifecycle.test_unhealthy_members import problems
 from tests.unit.manager.apps.lifecycle.test_unhealthy_tasks import CRASH
 from tests.unit.manager.apps.test_stop_and_start import start, stop, tasks
-from tests.unit.manager.apps.test_updates import upgraded
 
 JOB = {"deploy": {"mode": "replicated-job"}}
 MIGRATED = after("web", "migrate", "completed_successfully")
@@ -26,7 +25,7 @@ async def set_availability(shop, availability):
 
 @pytest.mark.parametrize("settings", [{}, JOB | {"restart": "on-failure"}])
 def test_deploy_and_status_say_how_to_end_a_seed_that_keeps_failing(settings):
-    @upgraded
+    @simulated
     async def run(shop):
         [failure] = (await shop.deploy(project(seed={"image": "crash", **settings}))).failures
         await asyncio.sleep(30)
@@ -41,13 +40,13 @@ def test_deploy_and_status_say_how_to_end_a_seed_that_keeps_failing(settings):
     run()
 
 
-@upgraded
+@simulated
 async def test_seed_that_runs_once_is_not_said_to_repeat(shop):
     [failure] = (await shop.deploy(project(seed={"image": "crash", "restart": "no"}))).failures
     assert "repeat" not in failure.outcome + problems(shop)["service/shop_seed"].reason
 
 
-@upgraded
+@simulated
 async def test_retries_of_a_job_without_a_restart_key_end_with_its_deploy(shop):
     [failure] = (await shop.deploy(project(seed={"image": "crash", **JOB}))).failures
     await asyncio.sleep(60)
@@ -58,7 +57,7 @@ async def test_retries_of_a_job_without_a_restart_key_end_with_its_deploy(shop):
 
 @pytest.mark.parametrize("command", ["deploy", "start", "stop, start"])
 def test_job_without_a_node_starts_only_with_the_next_command(command):
-    @upgraded
+    @simulated
     async def run(shop):
         document = project(migrate="once", web=MIGRATED)
         await set_availability(shop, Availability.PAUSE)
@@ -82,7 +81,7 @@ def test_job_without_a_node_starts_only_with_the_next_command(command):
     run()
 
 
-@upgraded
+@simulated
 async def test_job_whose_image_does_not_arrive_in_time_is_stopped(shop):
     assert not (await shop.deploy(project(migrate="stuck", web=MIGRATED), timeout=20)).succeeded
     await asyncio.sleep(60)
@@ -90,14 +89,14 @@ async def test_job_whose_image_does_not_arrive_in_time_is_stopped(shop):
     assert "`shoal app start shop/migrate`" in problems(shop)["service/shop_migrate"].reason
 
 
-@upgraded
+@simulated
 async def test_running_job_goes_on_after_the_timeout_of_its_deploy(shop):
     assert not (await shop.deploy(project(migrate="long", web=MIGRATED), timeout=20)).succeeded
     await asyncio.sleep(60)
     assert task_states(shop, "migrate") == [TaskState.RUNNING]
 
 
-@upgraded
+@simulated
 async def test_interrupted_job_does_not_start_if_its_dependency_fails(shop):
     document = project(db="db", migrate=after("long", "db") | JOB)
     await shop.deploy(document, timeout=20)
@@ -107,7 +106,7 @@ async def test_interrupted_job_does_not_start_if_its_dependency_fails(shop):
     assert task_states(shop, "migrate") == [TaskState.SHUTDOWN]
 
 
-@upgraded
+@simulated
 async def test_probable_job_without_a_node_is_given_up_and_a_worker_is_not(shop):
     document = project(seed={"image": "once", "restart": "no"}, worker="worker")
     await set_availability(shop, Availability.PAUSE)

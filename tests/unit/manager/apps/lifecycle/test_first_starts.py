@@ -22,7 +22,6 @@ from shoal.model.api.apps.deploys import UpdateRequest
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.backups.volume_backups import AppRestore, RestoreState
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict
 from shoal.model.objects import TaskStatus
@@ -30,7 +29,7 @@ from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
 from shoal.model.volumes.locations import AnonymousVolumes, NodeVolumes, VolumeReport
 from tests.unit.manager.apps.app_cluster import APP, after, content_of, project, simulated
-from tests.unit.manager.apps.canary_cluster import LOG_LINE, report_abilities, with_canaries
+from tests.unit.manager.apps.canary_cluster import LOG_LINE, with_canaries
 from tests.unit.manager.apps.canary_cluster import web as routed
 from tests.unit.manager.apps.lifecycle.test_unhealthy_members import task_of
 from tests.unit.manager.apps.placed_apps import volume
@@ -89,7 +88,6 @@ def with_health_checks(shop):
 
 def checked(test):
     async def run(shop):
-        await report_abilities(shop.manager, OWN_CAPABILITIES)
         with_health_checks(shop)
         await test(shop)
         shop.start_fault = lambda _: None

@@ -8,7 +8,7 @@ from tests.unit.manager.apps.app_cluster import after, project, simulated
 from tests.unit.manager.apps.lifecycle.test_late_one_shots import as_created_by_0_5
 from tests.unit.manager.apps.lifecycle.test_one_shots import task_states
 from tests.unit.manager.apps.rollout.test_rollout_rights import DEPLOYER, account, caller
-from tests.unit.manager.apps.test_updates import deploy_files, update, upgraded
+from tests.unit.manager.apps.test_updates import deploy_files, update
 
 TOPICS = after("once", "broker", "started")
 KINDS = {
@@ -162,7 +162,7 @@ async def test_unchanged_migration_does_not_run_again_for_the_service_that_await
     assert "job migrate" not in cluster.notices
 
 
-@upgraded
+@simulated
 async def test_update_of_the_image_of_a_broker_runs_its_jobs_again(cluster):
     await deploy_files(cluster, shop())
     cluster.moved["broker"] = "newer"

@@ -5,12 +5,10 @@ import asyncio
 import pytest
 
 from shoal.model.api.volume_backups import RestoreRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Delete
 from shoal.model.states import TaskState
 from tests.unit.manager.api.manager_api import HOSTNAMES
 from tests.unit.manager.apps.app_cluster import after
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.lifecycle.test_one_shots import states, task_states
 from tests.unit.manager.apps.lifecycle.test_unhealthy_tasks import CRASH
 from tests.unit.manager.apps.test_imported_apps import JOB, import_seed
@@ -91,7 +89,6 @@ def test_next_deploy_runs_the_migration_if_the_emptied_database_has_failed(was_r
     @simulated
     async def run(apps):
         cluster = apps.cluster
-        await report_abilities(apps.manager, OWN_CAPABILITIES)
         await deployed_and_emptied(apps, shop())
         cluster.start_fault = lambda task: (
             CRASH if task.service_spec.name == "shop_db" else None

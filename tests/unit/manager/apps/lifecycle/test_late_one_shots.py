@@ -26,7 +26,6 @@ from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 from tests.unit.manager.apps.lifecycle.test_one_shots import states, task_states
-from tests.unit.manager.apps.test_updates import upgraded
 
 COMPLETE = TaskState.COMPLETE
 
@@ -42,7 +41,7 @@ async def exit_with_0(cluster, name, message="finished"):
     await asyncio.sleep(30)
 
 
-@upgraded
+@simulated
 async def test_seed_that_outlasts_its_deploy_runs_once(cluster):
     shop = project(web="web", seed="job")
     assert (await cluster.deploy(shop)).succeeded
@@ -63,7 +62,7 @@ async def test_seed_that_outlasts_its_deploy_runs_once(cluster):
     assert cluster.versions() == {1: "deployed", 2: "deployed"}
 
 
-@upgraded
+@simulated
 async def test_corrected_seed_runs_once(cluster):
     assert not (await cluster.deploy(project(seed="crash"))).succeeded
     assert (await cluster.deploy(project(seed="once"))).succeeded
@@ -76,7 +75,7 @@ async def test_corrected_seed_runs_once(cluster):
     assert [entry.outcome for entry in entries] == [Outcome.FAILED, Outcome.WORKED]
 
 
-@upgraded
+@simulated
 async def test_replicas_and_global_tasks_of_a_corrected_seed_run_once_each(cluster):
     def seeds(image):
         return project(
@@ -92,7 +91,7 @@ async def test_replicas_and_global_tasks_of_a_corrected_seed_run_once_each(clust
         assert not cluster.running(name)
 
 
-@upgraded
+@simulated
 async def test_deploy_of_a_corrected_worker_that_had_become_a_job_ends(cluster):
     await cluster.deploy(project(worker="web"))
     await cluster.deploy(project(worker="once"))
@@ -103,7 +102,7 @@ async def test_deploy_of_a_corrected_worker_that_had_become_a_job_ends(cluster):
     assert (await cluster.deploy(fixed)).succeeded
 
 
-@upgraded
+@simulated
 async def test_rollback_undoes_a_conversion_by_a_new_release(cluster):
     await cluster.deploy(project(worker="web"))
     await cluster.deploy(project(worker="once"))
@@ -112,7 +111,7 @@ async def test_rollback_undoes_a_conversion_by_a_new_release(cluster):
     assert states(cluster) == {"worker": "running"}
 
 
-@upgraded
+@simulated
 async def test_rollback_to_a_version_from_before_the_conversion_keeps_the_job(cluster):
     await cluster.deploy(project(web="web", seed="long"))
     await cluster.deploy(project(web="web:2", seed="long"))
@@ -123,7 +122,7 @@ async def test_rollback_to_a_version_from_before_the_conversion_keeps_the_job(cl
     assert not (await cluster.deploy(project(web="web", seed="long"))).changed
 
 
-@upgraded
+@simulated
 async def test_service_that_has_run_for_ten_minutes_stays_a_server(cluster):
     await cluster.deploy(project(worker="web"))
     await asyncio.sleep(601)
@@ -136,7 +135,7 @@ async def test_service_that_has_run_for_ten_minutes_stays_a_server(cluster):
     assert cluster.images() == {"worker": "web"}
 
 
-@upgraded
+@simulated
 async def test_seed_of_nine_and_a_half_minutes_becomes_a_job(cluster):
     await cluster.deploy(project(seed="long"))
     await asyncio.sleep(565)
@@ -144,7 +143,7 @@ async def test_seed_of_nine_and_a_half_minutes_becomes_a_job(cluster):
     assert states(cluster) == {"seed": "completed"}
 
 
-@upgraded
+@simulated
 async def test_services_with_signs_of_a_server_are_restarted(cluster):
     member = {"image": "web", "x-shoal-cluster": "db"}
     servers = {
@@ -166,7 +165,7 @@ async def test_services_with_signs_of_a_server_are_restarted(cluster):
     assert states(cluster) == dict.fromkeys(servers, "running")
 
 
-@upgraded
+@simulated
 async def test_container_that_was_stopped_by_hand_is_replaced(cluster):
     deploy = cluster.start(cluster.deploy(project(db="slow", worker="web")))
     await asyncio.sleep(10)
@@ -177,13 +176,6 @@ async def test_container_that_was_stopped_by_hand_is_replaced(cluster):
 
 
 @simulated
-async def test_exit_on_an_older_node_converts_nothing(cluster):
-    await cluster.deploy(project(worker="web"))
-    await exit_with_0(cluster, "worker")
-    assert states(cluster) == {"worker": "running"}
-
-
-@upgraded
 async def test_spec_of_the_docker_cli_is_restarted_as_in_swarm(cluster):
     await cluster.deploy(project(worker="web"))
     service = cluster.service("worker")
@@ -196,7 +188,7 @@ async def test_spec_of_the_docker_cli_is_restarted_as_in_swarm(cluster):
     assert states(cluster) == {"worker": "running"}
 
 
-@upgraded
+@simulated
 async def test_seed_that_ends_before_its_turn_in_a_deploy_still_gets_the_update(cluster):
     await cluster.deploy(project(db="db", seed=after("long", "db")))
     deploy = cluster.start(cluster.deploy(project(db="slow", seed=after("once", "db"))))
@@ -206,7 +198,7 @@ async def test_seed_that_ends_before_its_turn_in_a_deploy_still_gets_the_update(
     assert (cluster.images()["seed"], states(cluster)["seed"]) == ("once", "completed")
 
 
-@upgraded
+@simulated
 async def test_exit_during_a_shutdown_converts_nothing(cluster):
     await cluster.deploy(project(worker="web"))
     service, (task,) = (
@@ -220,7 +212,7 @@ async def test_exit_during_a_shutdown_converts_nothing(cluster):
     assert conversion(view, service, now) is None
 
 
-@upgraded
+@simulated
 async def test_outage_of_the_managers_does_not_count_as_uptime(cluster):
     await cluster.deploy(project(seed="long"))
     service, view = cluster.service("seed"), Draft(cluster.memory)

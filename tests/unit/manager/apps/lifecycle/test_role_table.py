@@ -4,12 +4,10 @@ import asyncio
 
 import pytest
 
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
 from tests.unit.manager.apps.app_cluster import after, project
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.lifecycle.test_late_one_shots import as_created_by_0_5
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, stop, tasks
 from tests.unit.manager.apps.test_updates import deploy_files, update
@@ -71,7 +69,6 @@ def shop(base: str = "1", kinds=KINDS, **settings) -> dict:
 async def with_ended_services(apps: BackedUpApps) -> None:
     cluster = apps.cluster
     cluster.completes_jobs = True
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await apps.deploy(shop("0", ("worker", "awaited")))
     await asyncio.sleep(700)
     await deploy_files(cluster, shop("0"))

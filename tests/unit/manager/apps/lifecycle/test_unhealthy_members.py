@@ -18,14 +18,12 @@ from manager.store.keys import session_key
 from manager.store.kv import Put
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.assignment import AssignedTask, Assignments
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.objects import ContainerStatus, NodeSession, TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
 from tests.unit.manager.api.manager_api import ME
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.lifecycle.test_members import (
     CHECKED,
     KV,
@@ -53,7 +51,6 @@ async def deploy(shop, document):
     """Deploy on connected nodes. `shop.spared` follows the store as a dispatcher does."""
     for node in list(shop.memory.nodes()):
         await connect(shop, node.id)
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     shop.spared, shop.woken = TaskRules(), set()
     shop.memory.listen(lambda events: shop.woken.update(shop.spared.note(events, shop.memory)))
     return await shop.deploy(document)
@@ -154,15 +151,6 @@ async def test_wait_that_ended_without_a_leader_begins_again(shop: AppCluster):
     ).groups
     [change] = group.changes
     assert (change.object.alone_since, change.object.is_replaced) == (now, False)
-
-
-@simulated
-async def test_member_is_kept_beside_older_nodes(shop: AppCluster):
-    await deploy(shop, checked())
-    await report_abilities(shop.manager)
-    await report(shop, UNHEALTHY, "kv1", then=600)
-    assert stoppable(shop) == []
-    assert "too old" in problems(shop)["service/shop_kv1"].reason
 
 
 @simulated

@@ -1,6 +1,5 @@
 """`x-shoal-redirect-from` in deploys, rollbacks and the lists of domains."""
 
-from collections.abc import Awaitable, Callable
 from contextlib import redirect_stdout
 from io import StringIO
 from typing import Any
@@ -14,7 +13,6 @@ from manager.ingress.traefik_service import ingress_nodes
 from shoal.cli.domains.listing import print_domains
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.canary.records import Canary
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.compose.compose_text import compose_document
 from shoal.model.compose.domain_key import REDIRECT_KEY, WIRE_DOMAIN_KEY, with_flag_domain
 from shoal.model.errors import InvalidArgument
@@ -23,20 +21,11 @@ from shoal.model.ingress.routes import NO_SERVICE, certificate_names, routes_of,
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import (
     CanaryCluster,
-    report_abilities,
     with_canaries,
 )
 from tests.unit.manager.apps.networks.test_domains import change, refusal, web
 
 WWW = {"www.a.test": "https://a.test"}
-
-
-def on_new_nodes(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], None]:
-    async def run(cluster: AppCluster) -> None:
-        await report_abilities(cluster.manager, OWN_CAPABILITIES)
-        await test(cluster)
-
-    return simulated(run)
 
 
 def site(names: Any = "www.a.test", domain: str = "a.test:80", image: str = "one") -> Any:
@@ -80,7 +69,7 @@ def test_invalid_name_is_refused_at_its_key(name: Any, message: str) -> None:
         convert(APP, project(web=site(name)), {}, {})
 
 
-@on_new_nodes
+@simulated
 async def test_redirect_restarts_no_task_and_rolls_back(cluster: AppCluster) -> None:
     await cluster.deploy(project(web=web(domain="a.test:80")))
     tasks = cluster.running("web")
@@ -92,7 +81,7 @@ async def test_redirect_restarts_no_task_and_rolls_back(cluster: AppCluster) -> 
     assert (redirects(cluster), cluster.running("web")) == (WWW, tasks)
 
 
-@on_new_nodes
+@simulated
 async def test_redirected_name_is_listed_but_is_no_url(cluster: AppCluster) -> None:
     await cluster.deploy(project(web=site()))
     spec = cluster.service("web").spec
@@ -108,7 +97,7 @@ async def test_redirected_name_is_listed_but_is_no_url(cluster: AppCluster) -> N
     assert "redirect to itself" in await refusal(cluster, "www.a.test")
 
 
-@on_new_nodes
+@simulated
 async def test_redirect_needs_another_domain_as_its_target(cluster: AppCluster) -> None:
     for domain in ("", "*.a.test:80", "192.0.2.1:80"):
         assert "needs a domain" in await deploy_refusal(cluster, web=site(domain=domain))
@@ -118,7 +107,7 @@ async def test_redirect_needs_another_domain_as_its_target(cluster: AppCluster) 
     assert redirects(cluster) == WWW
 
 
-@on_new_nodes
+@simulated
 async def test_added_domain_can_be_the_target(cluster: AppCluster) -> None:
     await cluster.deploy(project(web="one"))
     await change(cluster, "a.test:80")
@@ -128,7 +117,7 @@ async def test_added_domain_can_be_the_target(cluster: AppCluster) -> None:
     assert REDIRECT_LABEL not in cluster.service("web").spec.labels
 
 
-@on_new_nodes
+@simulated
 async def test_no_other_service_shares_a_redirected_name(cluster: AppCluster) -> None:
     await cluster.deploy(project(web=site()))
     for app in (APP, "blog"):
@@ -141,7 +130,7 @@ async def test_no_other_service_shares_a_redirected_name(cluster: AppCluster) ->
             assert message.count(f"domain {name} belongs to service {APP}_web") == 1
 
 
-@on_new_nodes
+@simulated
 async def test_one_deploy_moves_a_name_between_services(cluster: AppCluster) -> None:
     serves, redirecting = web(domain="www.a.test:80"), site()
     await cluster.deploy(project(a=web(domain="a.test:80"), b=serves))
@@ -151,7 +140,7 @@ async def test_one_deploy_moves_a_name_between_services(cluster: AppCluster) -> 
     assert redirects(cluster, "a") == WWW
 
 
-@on_new_nodes
+@simulated
 async def test_copy_with_the_domain_flag_claims_no_redirect(cluster: AppCluster) -> None:
     await cluster.deploy(project(web=site()), "production")
     staging = project(web=with_flag_domain(site(), "staging.test:80"))
@@ -161,7 +150,7 @@ async def test_copy_with_the_domain_flag_claims_no_redirect(cluster: AppCluster)
     assert not (await cluster.deploy(staging)).changed
 
 
-@on_new_nodes
+@simulated
 async def test_rollback_keeps_redirects_with_the_present_domains(cluster: AppCluster) -> None:
     await cluster.deploy(project(web=site()))
     await cluster.deploy(project(web=with_flag_domain(site(image="two"), "flag.test:80")))
@@ -181,7 +170,6 @@ def redirect_targets(cluster: AppCluster) -> list[str]:
 @with_canaries
 async def test_canary_does_not_divide_a_redirect(cluster: CanaryCluster) -> None:
     shop = cluster.shop
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(project(web=site()))
     await cluster.until(lambda: ingress_nodes(shop.memory))
     await shop.deploy(project(web=site(image="two")), canary=CanaryOptions(preview=True))
@@ -192,6 +180,5 @@ async def test_canary_does_not_divide_a_redirect(cluster: CanaryCluster) -> None
 @with_canaries
 async def test_redirect_has_no_backend_to_wake(cluster: CanaryCluster) -> None:
     shop = cluster.shop
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     await shop.deploy(project(web=site() | {"x-shoal-scale": {"min": 0}}))
     assert redirect_targets(shop) == [NO_SERVICE] * 2

@@ -1,7 +1,5 @@
 """Plans whose database image converts the files, or sorts text differently."""
 
-import asyncio
-
 import pytest
 from msgspec.structs import replace
 
@@ -10,14 +8,12 @@ from manager.apps.intents.kinds import DataSwap
 from manager.automation.scheduled_updates import controller
 from shoal.model.api.apps.deploys import DeployRequest, RollbackRequest
 from shoal.model.api.node_checks.image_launch import ImageLaunch
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
-from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import APP, simulated
 from tests.unit.manager.apps.database_nodes import DATA, official
 from tests.unit.manager.apps.plan.test_database_versions import db, running
 from tests.unit.manager.apps.test_scheduled_updates import WEB, alert, run_schedule
-from tests.unit.manager.apps.test_updates import update, upgraded
+from tests.unit.manager.apps.test_updates import update
 
 MYSQL = "/var/lib/mysql"
 WAY_BACK = "`shoal rollback shop --with-data`"
@@ -84,9 +80,6 @@ async def test_rollback_with_data_is_the_way_back_only_for_a_volume(shop):
     await shop.deploy(both("mysql:8.0"))
     assert [WAY_BACK in risk for risk in sorted(await shop.risks(both("mysql:8.4")))] == [0, 1]
     await shop.deploy(both("mysql:8.4"))
-    for node in list(shop.memory.nodes()):
-        await describe(shop.manager, node.id, plugins=(OWN_CAPABILITIES,))
-    await asyncio.sleep(1)
     deployer = Deployer(shop.manager.operations, shop.manager.clock, shop.answer)
     intent = await deployer.version(APP, RollbackRequest())
     assert await risks(intent) == {"db": True, "bound": False}
@@ -131,7 +124,7 @@ async def test_upgrade_data_says_that_pgautoupgrade_converts_in_place(shop):
         assert "no data is upgraded" in await said(shop, db("auto:16"), upgrade_data=True)
 
 
-@upgraded
+@simulated
 async def test_schedule_skips_a_moved_tag_that_needs_a_further_step(shop):
     for tag, at, old, new, advice in (
         ("mariadb:lts", MYSQL, mariadb("11.4.2"), mariadb("11.8.2"), "MARIADB_AUTO_UPGRADE"),

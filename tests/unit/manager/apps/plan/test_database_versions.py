@@ -11,15 +11,12 @@ from shoal.model.api.apps.deploys import RollbackRequest
 from shoal.model.api.node_checks.image_launch import ImageLaunch
 from shoal.model.backups.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore, RestoreState
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.states import NodeState
 from shoal.model.volumes.locations import AnonymousVolumes
-from tests.unit.manager.api.manager_api import describe
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.database_nodes import DATA, HOME, official
 from tests.unit.manager.apps.plan.test_risks import mount
 from tests.unit.manager.apps.test_stop_and_start import stop
@@ -71,7 +68,6 @@ async def test_other_major_is_refused_unless_overridden(shop):
     assert "--upgrade-data" not in await refusal(shop, db(9.6))
     for command in (["-c", "fsync=off"], ["postgres", "-c", "config_file=/etc/pg.conf"]):
         assert CANNOT_OPEN in await refusal(shop, db(17, command=command))
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     assert not await shop.risks(db(17, deploy={"labels": {"shoal.volumes.check": "false"}}))
     await shop.deploy(db(17), skip_data_check=True, confirmed=())
     assert f"warning: service db: {CANNOT_OPEN}" in shop.notices
@@ -337,9 +333,6 @@ async def test_rollback_with_data_is_risky_only_for_a_host_path(shop):
     await shop.deploy(both(16, "db"))
     await shop.deploy(both(17, "renamed"), remove_orphans=True)
     shop.databases.files = {"shop_data": {"": "17"}, "/srv/pg": {"": "17"}}
-    for node in list(shop.memory.nodes()):
-        await describe(shop.manager, node.id, plugins=(OWN_CAPABILITIES,))
-    await asyncio.sleep(1)
     deployer = Deployer(shop.manager.operations, shop.manager.clock, shop.answer)
     swap = DataSwap(
         job="j", bound=("shop_renamed", "shop_bound"), retry="", change=lambda _: ()

@@ -23,9 +23,9 @@ async def test_dry_run_counts_unschedulable_tasks_across_new_services(shop: AppC
 @simulated
 async def test_dry_run_predicts_restarts_and_capacity_of_update(shop: AppCluster) -> None:
     await shop.deploy(project(a=sized("a", 3), b="b", c="c"))
-    for order, unplaced in (("start-first", 1), ("stop-first", 0)):
+    for order in ("start-first", "stop-first"):  # each new task fits in the place of an old one
         a = sized(
-            "a:2",
+            f"a:{order}",
             3,
             update_config={"order": order, "delay": "10s", "failure_action": "rollback"},
         )
@@ -38,8 +38,11 @@ async def test_dry_run_predicts_restarts_and_capacity_of_update(shop: AppCluster
             ("update", 0),
             ("keep", 0),
         ]
-        assert (plan["a"].unplaced, plan["b"].fields) == (unplaced, ("labels",))
-        assert (await shop.deploy(document)).succeeded == (not unplaced)
+        assert (plan["a"].unplaced, plan["b"].fields) == (0, ("labels",))
+        assert (await shop.deploy(document)).succeeded
+    document = project(a=sized("a:3", 4), b="b", c="c")
+    assert (await shop.plan(document))["a"].unplaced == 1
+    assert not (await shop.deploy(document)).succeeded
 
 
 @simulated

@@ -12,7 +12,7 @@ from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.spec_journal import Outcome
 from shoal.model.changes import Update
 from shoal.model.states import NodeState, TaskState, UpdateState
-from tests.unit.manager.apps.app_cluster import AppCluster, after, project
+from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, with_canaries
 from tests.unit.manager.apps.placed_apps import (
     ALL,
@@ -23,7 +23,7 @@ from tests.unit.manager.apps.placed_apps import (
     volume,
 )
 from tests.unit.manager.apps.test_stop_and_start import restart
-from tests.unit.manager.apps.test_updates import update, upgraded
+from tests.unit.manager.apps.test_updates import update
 
 HOST_PORT = [{"target": 80, "published": "8080", "mode": "host"}]
 START_FIRST = {"update_config": {"order": "start-first", "failure_action": "rollback"}}
@@ -60,7 +60,7 @@ ONE_PER_NODE = [limited, with_port, reserving, everywhere, with_volumes]
 
 def on_cluster(test):
     """Run a parametrized test's body on a cluster of its own."""
-    upgraded(test)()
+    simulated(test)()
 
 
 async def set_node(shop, state, hostname="w1", seconds=30):
@@ -145,7 +145,7 @@ def test_rollbacks_and_restart_work_while_a_node_is_down(web):
     on_cluster(test)
 
 
-@upgraded
+@simulated
 async def test_moved_tag_is_rolled_out_while_a_node_is_down(shop: AppCluster):
     await shop.deploy(one(limited("web:1")))
     await set_node(shop, "down")
@@ -171,7 +171,7 @@ def test_sidecar_waits_with_its_owner(state):
     on_cluster(test)
 
 
-@upgraded
+@simulated
 async def test_start_first_update_of_a_full_cluster_keeps_every_replica(shop: AppCluster):
     await shop.deploy(one(limited("web:1", **START_FIRST)))
     await set_node(shop, "down")
@@ -182,7 +182,7 @@ async def test_start_first_update_of_a_full_cluster_keeps_every_replica(shop: Ap
     assert running(shop) == on("web:2", *ALL)
 
 
-@upgraded
+@simulated
 async def test_first_deploy_succeeds_while_a_node_is_down(shop: AppCluster):
     await set_node(shop, "down")
     assert (await shop.deploy(one(limited("web:1")))).succeeded
@@ -217,7 +217,7 @@ def test_node_that_goes_down_during_the_update_does_not_fail_it(web, hostname):
     on_cluster(test)
 
 
-@upgraded
+@simulated
 async def test_deploy_waits_for_a_silent_node_and_begins_no_further_replica(shop: AppCluster):
     await shop.deploy(one(limited("web:1")))
     silent = replace(node_named(shop, "w1"), lost_since=shop.manager.clock.now())
@@ -264,7 +264,7 @@ def test_release_that_runs_nowhere_is_rolled_back(release):
     on_cluster(test)
 
 
-@upgraded
+@simulated
 async def test_release_that_leaves_a_running_replica_no_room_is_rolled_back(shop: AppCluster):
     await shop.deploy(one(reserving("web:1", cpus="0.5")))
     await set_node(shop, "down")
@@ -272,14 +272,14 @@ async def test_release_that_leaves_a_running_replica_no_room_is_rolled_back(shop
     assert [image for _, image in running(shop)] == ["web:1"] * 3
 
 
-@upgraded
+@simulated
 async def test_scaling_beyond_the_room_that_is_left_still_fails(shop: AppCluster):
     await shop.deploy(one(limited("web:1", 2)))
     await set_node(shop, "drain")
     assert not (await shop.scale(ScaleRequest(replicas={"web": 3}))).succeeded
 
 
-@upgraded
+@simulated
 async def test_dry_run_reports_waiting_replicas_as_a_warning(shop: AppCluster):
     await shop.deploy(one(limited("web:1")))
     await set_node(shop, "down")
@@ -292,7 +292,7 @@ def with_database(image="web:1", db="db:1", **web):
     return app(web=service(on="m1", **web) | {"image": image}, db=database)
 
 
-@upgraded
+@simulated
 async def test_unchanged_service_on_a_down_node_is_only_a_warning(shop: AppCluster):
     await shop.deploy(with_database())
     await set_node(shop, "down")
@@ -306,7 +306,7 @@ async def test_unchanged_service_on_a_down_node_is_only_a_warning(shop: AppClust
     assert update_state(shop.service("db")) is UpdateState.COMPLETED
 
 
-@upgraded
+@simulated
 async def test_changed_service_on_a_down_node_is_rolled_back(shop: AppCluster):
     await shop.deploy(with_database())
     await set_node(shop, "down")
@@ -316,7 +316,7 @@ async def test_changed_service_on_a_down_node_is_rolled_back(shop: AppCluster):
     assert running(shop, "db") == on("db:1", "w1")
 
 
-@upgraded
+@simulated
 async def test_service_is_not_updated_while_its_dependency_has_no_node(shop: AppCluster):
     needs = {"depends_on": after("", "db", "started")["depends_on"]}
     await shop.deploy(with_database(**needs))
@@ -329,7 +329,7 @@ def members(image):
     return with_volumes(image) | {"hostname": "kv{{.Task.Slot}}"}
 
 
-@upgraded
+@simulated
 async def test_members_in_one_service_keep_their_majority(shop: AppCluster):
     await shop.deploy(one(members("kv:1")))
     await set_node(shop, "down")
@@ -365,7 +365,7 @@ def test_start_first_update_stops_first_where_nothing_else_fits(web):
     on_cluster(test)
 
 
-@upgraded
+@simulated
 async def test_start_first_update_waits_for_the_port_of_a_stopping_task(shop: AppCluster):
     await shop.deploy(one(with_port("draining:1", 2, **START_FIRST)))
     wanted = []

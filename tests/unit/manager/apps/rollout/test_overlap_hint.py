@@ -21,7 +21,7 @@ def exits(cause):
 
 def outcome_of(fault, image="new", **settings):
     """Return the outcome of an update whose new task gets the status `fault`."""
-    outcomes = []
+    outcomes, settings = [], {"restart": "always", **settings}  # so that no exit makes it a job
 
     @simulated
     async def run(shop: AppCluster):

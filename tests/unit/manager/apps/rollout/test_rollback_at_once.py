@@ -18,13 +18,11 @@ from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.model.apps.files.compose_files import WrittenProject
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.objects import Task
 from shoal.model.states import NodeState
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.rollout.test_node_faults import CRASH, image, running, site
 
 THREE = {"deploy": {"replicas": 3}}
@@ -52,7 +50,6 @@ class Moments:
 
 
 async def released(shop: AppCluster, *documents) -> Moments:
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     for document in documents:
         written = WrittenProject(merged=("c.yaml",), texts={"c.yaml": json.dumps(document)})
         assert (await shop.deploy(document, written=written)).succeeded
@@ -324,7 +321,6 @@ async def test_only_tasks_of_such_a_rollback_wait_for_any_port(shop: AppCluster)
             if (ports := routed_ports(shop.memory, task)) and not ports.expected_within:
                 waits.add(ports.listens_within)
 
-    await report_abilities(shop.manager, OWN_CAPABILITIES)
     shop.memory.listen(note)
     for name in ("good", "bad"):
         published = {"image": name, "ports": [{"target": 80, "published": "8080"}]}

@@ -182,7 +182,7 @@ async def test_service_that_fills_the_nodes_stops_growing_and_makes_room_for_a_d
     async with scaled(cluster, 9.0, reserving("web", 1)):
         assert (len(cluster.running("web")), status(cluster).replicas) == (6, 8)
         assert (await cluster.deploy(reserving("other", 1))).succeeded
-        assert min(event.after for event in status(cluster).events[3:]) == 5
+        assert min(event.after for event in status(cluster).events[3:]) == 6
         await asyncio.sleep(60)
         assert len(cluster.running("web")) == 6
         assert not (await cluster.deploy(reserving("other", 64))).succeeded

@@ -16,7 +16,6 @@ from shoal.model.access.audit import SHOAL, Caller
 from shoal.model.access.records import AppUser
 from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.problems import Problem
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.git.jobs import Failed
 from tests.doubles.git_jobs import URL, GitServer
 from tests.simulation.app_model.connections import connect, serving_agent
@@ -24,7 +23,7 @@ from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simula
 from tests.unit.manager.apps.canary_cluster import (
     CanaryCluster,
     await_no_certificates,
-    report_abilities,
+    report_ingress_label,
 )
 
 UNREACHED = Failed(message="git.test does not respond", is_temporary=True)
@@ -115,7 +114,7 @@ def with_git(test: Callable[..., Awaitable[None]], *given: Any) -> Callable[[], 
         manager = shop.manager
         manager.agents.connect = serving_agent(shop.answer)
         await_no_certificates(manager)
-        await report_abilities(manager, OWN_CAPABILITIES)
+        await report_ingress_label(manager)
         async with (
             EngineServer(manager.router(), identify=forwarded_caller) as server,
             asyncio.TaskGroup() as group,

@@ -15,7 +15,6 @@ from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DataRollbackRequest
 from shoal.model.api.volume_transfer import HoldRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.errors import (
     Conflict,
@@ -25,7 +24,6 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.shoal_labels import COPIES
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.database_nodes import HOME
 from tests.unit.manager.apps.plan.test_database_versions import db, refusal
 from tests.unit.manager.apps.rollout.test_rollout_rights import DEPLOYER, caller
@@ -94,7 +92,6 @@ class Database:
 
 def with_database(test):
     async def run(apps) -> None:
-        await report_abilities(apps.manager, OWN_CAPABILITIES)
         await apps.deploy(db(16))
         await test(Database(apps))
 

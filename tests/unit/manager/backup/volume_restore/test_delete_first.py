@@ -2,8 +2,6 @@
 
 import asyncio
 
-from shoal.model.capabilities import OWN_CAPABILITIES
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 from tests.unit.manager.backup.volume_restore.test_restore_verdict import (
     backed_up,
@@ -50,7 +48,6 @@ async def test_nothing_stops_or_is_deleted_for_a_backup_that_cannot_be_read(apps
 
 
 async def postgres_17_with_files_of_16(apps, content: str) -> None:
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await backed_up(apps, postgres(17))
     apps.disks.postgres_versions[content] = {"": "16"}
     apps.handlers._check_room = fits

@@ -7,13 +7,12 @@ import pytest
 from manager.apps.rollout.service_stops import stopping
 from manager.state.replicas import is_asleep, rescaling
 from shoal.model.api.volume_backups import RestoreRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import is_job
 from shoal.model.objects import TaskStatus
 from shoal.model.shoal_labels import CHECK_DATA
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import EXIT, after, project
-from tests.unit.manager.apps.canary_cluster import report_abilities, turn_on_ingress
+from tests.unit.manager.apps.canary_cluster import turn_on_ingress
 from tests.unit.manager.apps.database_nodes import DATA, HOME
 from tests.unit.manager.apps.volumes.test_container_data import Nodes
 from tests.unit.manager.backup.backed_up_apps import MINUTE, NODES, app_with, simulated
@@ -87,7 +86,6 @@ def test_crash_fails_the_restore_and_its_undo_works(restart: str) -> None:
 def test_server_that_exits_with_0_fails_the_restore_and_becomes_no_job(keys: dict) -> None:
     @simulated
     async def run(apps) -> None:
-        await report_abilities(apps.manager, OWN_CAPABILITIES)
         await backed_up(apps, keys)
         on_old_data(apps, "data", (2, TaskStatus(state=TaskState.COMPLETE)))
         failed = await apps.restore()
@@ -102,7 +100,6 @@ def test_server_that_exits_with_0_fails_the_restore_and_becomes_no_job(keys: dic
 
 @simulated
 async def test_seed_that_outlasts_a_failed_restore_still_becomes_a_job(apps) -> None:
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await backed_up(apps, seed=WEB)
     crash_on_old_data(apps)
     assert EXIT in (await apps.restore()).error
@@ -219,7 +216,6 @@ async def test_deployer_restarts_no_privileged_client(apps) -> None:
 
 @simulated
 async def test_client_with_data_outside_volumes_is_not_restarted(apps) -> None:
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await backed_up(apps, web=WEB)
     apps.manager.outside.ask_agent = Nodes(apps.cluster).answer
     before = task_ids(apps, "web")
@@ -265,7 +261,6 @@ def postgres(major: int, **more) -> dict:
 def test_only_files_that_cannot_work_are_refused(service, files, refusal: str) -> None:
     @simulated
     async def run(apps) -> None:
-        await report_abilities(apps.manager, OWN_CAPABILITIES)
         await backed_up(apps, service)
         apps.disks.postgres_versions["old"] = files
         before = task_ids(apps, "data")

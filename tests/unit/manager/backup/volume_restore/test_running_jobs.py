@@ -7,12 +7,10 @@ from manager.api.volume_transfers import VolumeTransferHandlers
 from manager.state.view import is_stopped
 from shoal.model.api.apps.lifecycle import RunRequest
 from shoal.model.api.volume_transfer import HoldRequest
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import after, project
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_one_off_tasks import runs
 from tests.unit.manager.backup.backed_up_apps import MINUTE, app_with, simulated
 from tests.unit.manager.backup.volume_restore.test_app_restore import deployer, has_step
@@ -121,7 +119,6 @@ async def test_service_that_is_never_restarted_is_stopped_if_it_is_named_like_a_
 async def test_long_migration_is_stopped_but_a_long_running_worker_is_not(apps) -> None:
     once = after("app", "data", "started") | {"restart": "no"}
     await backed_up(apps, migrate=once, mailer=once)
-    await report_abilities(apps.manager, OWN_CAPABILITIES)
     await asyncio.sleep(15 * MINUTE)
     assert (await apps.restore()).error == ""
     assert (len(live_tasks(apps, "migrate")), len(live_tasks(apps, "mailer"))) == (0, 1)

@@ -15,7 +15,6 @@ from shoal.cli.node import availability, removal
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.hosts import HostForecast
 from shoal.model.api.routes.shoal_routes import HOST_USAGE, NODE_FORECAST
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
@@ -24,7 +23,6 @@ from tests.builders import at, make_task
 from tests.simulation.app_model.connections import serving_agent
 from tests.unit.manager.api.control_loop import report
 from tests.unit.manager.api.manager_api import MANAGER2, ME, WORKER, manager_api
-from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.history.test_manual_edits import APP, post, request
 from tests.unit.shoal.cli.node.test_guards import node_command
 
@@ -66,7 +64,6 @@ async def client(
         aclosing(Client("manager", str(tmp_path / "manager.sock"))) as made,
     ):
         await post(api, f"{APP}/deploy", request())
-        await report_abilities(manager, OWN_CAPABILITIES)
         service = manager.memory.service_named("shop_web")
         for letter, node in (("a", WORKER), ("b", MANAGER2)):
             await manager.create(task := make_task(letter * 25, service, node=node))
