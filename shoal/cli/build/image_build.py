@@ -34,7 +34,6 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.dockerfile.build_protocol import BUILD_GROUP
 from shoal.model.errors import CODE_METADATA, ClusterError, ErrorCode
-from shoal.model.released_errors import released_code
 
 
 class ImageBuild:
@@ -79,7 +78,7 @@ class ImageBuild:
     def _failure(self, error: grpc.aio.AioRpcError) -> BuildFailed:
         sent = dict(tuple(error.trailing_metadata() or ()))
         reason = error.details() or error.code().name
-        code = str(sent[CODE_METADATA]) if CODE_METADATA in sent else released_code(reason)
+        code = str(sent.get(CODE_METADATA, ""))
         if error.code() == grpc.StatusCode.UNAVAILABLE and not sent:
             reason = f"the connection to {self._client.url} was lost"
             code = ErrorCode.UNREACHABLE

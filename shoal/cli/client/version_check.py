@@ -11,7 +11,7 @@ from shoal.model.api.apps.deploys import API_VERSION, ApiVersions
 from shoal.model.api.routes.shoal_routes import API_VERSIONS
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.json_names import SwarmJSON
-from shoal.model.releases import Release, is_too_old, series, work_together
+from shoal.model.releases import Release, is_too_old, work_together
 
 
 class _EngineVersion(SwarmJSON, frozen=True, kw_only=True):
@@ -36,18 +36,6 @@ async def check_version(client: Client) -> None:
             f"this command ({__version__}) is too old for {client.url}: upgrade Shoal on this"
             f" machine to {served.release}, with `pipx install --force .` in a checkout of it"
         )
-
-
-async def require_release(client: Client, since: str, feature: str) -> None:
-    """Raise if the manager is older: it would ignore a new flag, or refuse a new route."""
-    # COMPAT(peer 0.5): Each caller names the first release that has its feature.
-    if not await has_release(client, since):
-        raise FailedPrecondition(f"{feature} needs Shoal {since}: upgrade {client.url}")
-
-
-async def has_release(client: Client, since: str) -> bool:
-    served = await client.get(API_VERSIONS.path(), ApiVersions)
-    return series(served.release) >= series(f"{since}.0")
 
 
 async def _why_not_served(client: Client) -> str:

@@ -7,7 +7,7 @@ from functools import lru_cache
 import msgspec
 
 from shoal.common.error_text import printable
-from shoal.model.released_errors import released_code
+from shoal.model.docker_errors import docker_code
 
 _STATUS_LINE = re.compile(r"HTTP/1\.[01] (\d{3})(?: .*)?")
 _CHUNK_SIZE = re.compile(rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?")
@@ -147,4 +147,4 @@ def parse_error(status: int, content: bytes) -> ErrorBody:
     except (msgspec.MsgspecError, UnicodeError):
         text = printable(content.decode(errors="replace"))
         body = ErrorBody(text or f"HTTP status {status}")
-    return msgspec.structs.replace(body, code=body.code or released_code(body.all_lines))
+    return msgspec.structs.replace(body, code=body.code or docker_code(body.all_lines))

@@ -1,4 +1,4 @@
-"""Error responses have a code, and those of earlier releases get one from their text."""
+"""Error responses have a code, and those of Docker get one from their text."""
 
 import json
 import re
@@ -15,7 +15,7 @@ from shoal.common.git.program import GitFailed
 from shoal.model import errors
 from shoal.model.errors import ClusterError, ErrorCode, Unavailable, causes_of, code_of
 
-RELEASED = [
+OF_DOCKER = [
     (404, "page not found", "UnknownRoute"),
     (500, "rpc error: code = Unknown desc = update out of sequence", "OutOfSequence"),
     (
@@ -35,28 +35,8 @@ RELEASED = [
         ),
         "NotAManager",
     ),
-    (403, "GET /shoal/v1/mesh needs the role admin, not deployer", "NeedsAdmin"),
-    (403, "service a has a device: that needs the role admin, not deployer", "NeedsAdmin"),
-    (400, "follow cannot be combined with after or before", "FollowWithRange"),
-    (503, "node m1 did not report whose image busybox:latest is: try again", "NodeSilent"),
-    (
-        503,
-        (
-            "node m1 did not report which of its volumes are host mounts, which deployers may"
-            " not use: try again"
-        ),
-        "NodeSilent",
-    ),
-    (400, "on all nodes: w1 did not report a version within 3 s, try again", "NodeSilent"),
-    (400, "service a: image b: registry docker.io cannot be reached: refused", "Unreachable"),
-    (500, "registry docker.io limits requests (retry in 9 s): slow down", "Unreachable"),
-    (400, "service a: image b: no response within 30 s", "Unreachable"),
-    (400, "error fetching: fatal: Could not resolve host: git.test", "Unreachable"),
     (404, "service page not found", ""),
-    (403, "POST /services/create needs the role deployer, not viewer", ""),
-    (500, "internal error; the daemon's log has the details", ""),
 ]
-"""What 0.1 to 0.4 send. These texts never change."""
 
 
 def over_http(error: ClusterError) -> ClusterError:
@@ -69,18 +49,11 @@ def over_grpc(error: ClusterError) -> ClusterError:
     return from_status(grpc.aio.AioRpcError(code, grpc.aio.Metadata(), metadata, details))
 
 
-@pytest.mark.parametrize(("status", "message", "code"), RELEASED)
-def test_error_of_an_earlier_release_gets_its_code(status, message, code) -> None:
+@pytest.mark.parametrize(("status", "message", "code"), OF_DOCKER)
+def test_error_of_docker_gets_its_code(status, message, code) -> None:
     error = error_from_response(status, json.dumps({"message": message}).encode())
     assert (str(error), error.code) == (message, code)
     assert isinstance(error, errors.Conflict) == (code == "OutOfSequence")
-
-
-@pytest.mark.parametrize("words", ["did not report ", "error fetching: "])
-def test_long_error_that_repeats_the_start_of_a_pattern_is_read(words) -> None:
-    """A search that begins again at each repeat would block the daemon for minutes."""
-    body = json.dumps({"message": words * 50_000}).encode()
-    assert error_from_response(500, body).code == ""
 
 
 @pytest.mark.parametrize(("kind", "status"), STATUS.items())
