@@ -19,6 +19,7 @@ from shoal.model.api.routes import shoal_routes
 from shoal.model.backups.volume_jobs import (
     BackupJob,
     EmptyJob,
+    IncompleteSnapshot,
     JobEvent,
     RestoreJob,
     RestoreTestJob,
@@ -124,4 +125,5 @@ async def _reporting(events: _Events, volume: str) -> AsyncIterator[None]:
     except (ClusterError, OSError) as error:
         # The message may quote rows of the database, so only the manager's client gets it.
         _log.warning("backup or restore failed", volume=volume, error=type(error).__name__)
-        await events.stream.json(JobEvent(error=printable(str(error))))
+        incomplete = error.snapshot if isinstance(error, IncompleteSnapshot) else ""
+        await events.stream.json(JobEvent(error=printable(str(error)), incomplete=incomplete))

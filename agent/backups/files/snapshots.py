@@ -25,6 +25,7 @@ from shoal.common.backup.restic import (
 )
 from shoal.common.error_text import printable
 from shoal.common.linux.disk_space import room_of
+from shoal.model.backups.volume_jobs import IncompleteSnapshot
 from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotContent
 
@@ -74,9 +75,10 @@ async def save_files(
         if error.status != _SOME_UNREAD or not found or not errors.count:
             raise
         if errors.unread:
-            raise FailedPrecondition(
+            raise IncompleteSnapshot(
                 f"snapshot {found[0].snapshot_id[:8]} lacks files that cannot be read, such as"
-                f" {printable(errors.unread)}: check the node's disk"
+                f" {printable(errors.unread)}: check the node's disk",
+                found[0].snapshot_id,
             ) from error
     return _only(found)
 

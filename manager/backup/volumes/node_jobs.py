@@ -36,6 +36,7 @@ from shoal.model.backups.volume_jobs import (
     BackupJob,
     DumpLoader,
     EmptyJob,
+    IncompleteSnapshot,
     JobEvent,
     RestoreJob,
     RestoreTestJob,
@@ -136,7 +137,11 @@ class NodeJobs:
                 is_retry=is_retry,
                 resumes=resumes,
             )
-            result, _ = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
+            try:
+                result, _ = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
+            except IncompleteSnapshot as error:
+                await repository.record_doubt(error.snapshot)
+                raise
         if (done := result.backed_up) is None:
             raise Unavailable(f"node {self._name(node)} reported no snapshot")
         if done.doubts:
@@ -319,6 +324,8 @@ class NodeJobs:
         copy.volume, copy.node = _volume_of(job), self._name(node)
         events = job_events(self._agents, self._node(node), route, job, JobEvent)
         async for event in await stack.enter_async_context(aclosing(events)):
+            if event.incomplete:
+                raise IncompleteSnapshot(event.error, event.incomplete)
             if event.error:
                 raise FailedPrecondition(event.error)
             if event.backed_up or event.staged or event.tested:

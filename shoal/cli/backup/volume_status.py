@@ -1,11 +1,10 @@
 """Waits for the backups of volumes, and prints their status."""
 
 import sys
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable
 from datetime import datetime
 
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
@@ -23,16 +22,6 @@ from shoal.model.formats.wording import ago, first_names
 
 STATUS_COMMAND = "shoal backup status"
 _FAILING = (BackupState.FAILED, BackupState.OVERDUE, BackupState.DAMAGED, BackupState.PAUSED)
-
-
-@contextmanager
-def needing_volume_backups(client: Client) -> Iterator[None]:
-    try:
-        yield
-    except UnknownRoute as error:
-        raise FailedPrecondition(
-            f"scheduled backups of volumes need Shoal 0.3: upgrade {client.url}"
-        ) from error
 
 
 async def wait_for_backups(

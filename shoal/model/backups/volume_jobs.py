@@ -17,6 +17,7 @@ from typing_extensions import override
 from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.assignment import AssignedTask, Payload
+from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.volumes.copy_progress import CopyProgress
 from shoal.model.volumes.dump_settings import DumpSettings
@@ -166,11 +167,20 @@ class Tested(FullJSON, frozen=True, kw_only=True):
     ran_out_of_room: bool = False
 
 
+class IncompleteSnapshot(FailedPrecondition):
+    """A backup has failed, and left a `snapshot` that lacks files."""
+
+    def __init__(self, message: str, snapshot: str) -> None:
+        super().__init__(message)
+        self.snapshot = snapshot
+
+
 class JobEvent(FullJSON, frozen=True, kw_only=True):
     """What a job does now, repeated as a heartbeat; or its result or error.
 
     Attributes:
         is_delayed: this step or an earlier one has explained an unusual wait.
+        incomplete: with an `error`, the snapshot of an `IncompleteSnapshot`.
         progress: only a heartbeat has it.
     """
 
@@ -178,6 +188,7 @@ class JobEvent(FullJSON, frozen=True, kw_only=True):
     is_delayed: bool = False
     progress: CopyProgress | None = None
     error: str = ""
+    incomplete: str = ""
     backed_up: BackedUp | None = None
     staged: Staged | None = None
     tested: Tested | None = None

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 from contextlib import asynccontextmanager
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
@@ -120,3 +121,11 @@ async def test_failure_of_a_node_names_its_cause(status, body, message) -> None:
     node = CannedNode(status, body)
     with pytest.raises(ClusterError, match=message):
         await NodeJobs(tables(NODE), node, Sealer(bytes(32))).back_up(NODE.id, "data", node, {})
+
+
+async def test_snapshot_that_lacks_files_gets_a_doubt_so_it_displaces_no_backup() -> None:
+    node = CannedNode("200 OK", b'{"Error": "it lacks files", "Incomplete": "0123abcd"}\n')
+    node.record_doubt = AsyncMock()
+    with pytest.raises(FailedPrecondition, match="it lacks files"):
+        await NodeJobs(tables(NODE), node, Sealer(bytes(32))).back_up(NODE.id, "data", node, {})
+    node.record_doubt.assert_awaited_once_with("0123abcd")
