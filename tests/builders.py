@@ -13,7 +13,6 @@ import msgspec
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.this_release import OWN_RELEASE
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Create, Decision, Delete, Update
 from shoal.model.ids import ClusterID, NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import (
@@ -136,7 +135,7 @@ def make_node(
             engine=EngineDescription(
                 engine_version="28.2.2",
                 labels=engine_labels,
-                plugins=(OWN_CAPABILITIES, OWN_RELEASE),
+                plugins=(OWN_RELEASE,),
             ),
         ),
         "session": NodeSession(manager=NodeID("m1"), session="s1") if connected else None,

@@ -16,8 +16,8 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.this_release import OWN_RELEASE
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
+from shoal.model.nodes.release import CAPABILITIES_ENTRY
 from shoal.model.objects import (
     EngineDescription,
     NodeDescription,
@@ -83,7 +83,7 @@ class NodeDescriber:
                         *_PLUGINS,
                         *self._plugins.entries(),
                         *self._store_entries(),
-                        OWN_CAPABILITIES,
+                        CAPABILITIES_ENTRY,
                         OWN_RELEASE,
                     ),
                 ),

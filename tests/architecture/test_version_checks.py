@@ -11,6 +11,7 @@ from shoal.cli.cluster.upgrade_plan import check_command
 from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import REFUSED_STATUS, record_start
 from shoal.common.this_release import THIS_RELEASE, WAYS_TO_UPGRADE
+from shoal.model.nodes.release import CAPABILITIES_ENTRY
 from shoal.model.releases import OLDEST_VERSION, Format, Release, ways_to_upgrade
 from tests.e2e.cluster import ROOT
 from tests.integration.client.ssh_server import write_program
@@ -124,3 +125,9 @@ def test_managers_admit_this_version_if_it_reads_the_store(seventh) -> None:
 def test_managers_that_are_two_releases_apart_do_not_join(sixth) -> None:
     assert "too far" in admission_refusal(sixth, THIS_RELEASE)
     assert "too far" in admission_refusal(TODAY, Release(sixth.number, oldest="0.1.0"))
+
+
+def test_last_release_finds_all_its_capabilities_in_a_node_s_report(seventh) -> None:
+    program = "from shoal.model.capabilities import OWN_CAPABILITIES as e; print(*e, sep='|')"
+    printed = subprocess.check_output([seventh.python, "-I", "-c", program], text=True)
+    assert tuple(printed.strip().split("|")) == CAPABILITIES_ENTRY

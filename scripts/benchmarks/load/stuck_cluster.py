@@ -19,8 +19,8 @@ import manager
 
 sys.path.insert(0, str(Path(manager.__file__).parents[1]))  # for the same version's `tests`
 
+
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ids import ServiceID
 from shoal.model.spec.service import PortConfig, ServiceSpec, UpdateConfig
 from shoal.model.spec.task import Placement
@@ -58,7 +58,7 @@ def _cluster(kind: str, updates: int, nodes: int, passes: int) -> World:
     world.put(builders.make_cluster())
     for number in range(nodes):
         node = builders.make_node(f"n{number}", subnet=f"10.128.{number}.0/24")
-        world.put(builders.with_plugins(node, OWN_CAPABILITIES))
+        world.put(node)
     proxy = builders.make_spec(name="proxy", replicas=nodes, ports=(_TAKEN_PORT,))
     world.put(builders.make_service("proxy", proxy))
     world.put(builders.make_service("other", builders.make_spec(name="other", replicas=passes)))

@@ -15,7 +15,6 @@ from shoal.cli.client.api import Client
 from shoal.cli.node import reboot, reboot_progress
 from shoal.model.api.reboots import RebootStatus
 from shoal.model.api.routes.shoal_routes import REBOOT_STATUS
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.nodes.reboots import (
@@ -26,7 +25,6 @@ from shoal.model.nodes.reboots import (
     RollingReboot,
 )
 from shoal.model.objects import NodeReport
-from tests.builders import with_plugins
 from tests.unit.manager.api.control_loop import until
 from tests.unit.manager.api.manager_api import Manager, manager_api
 from tests.unit.shoal.cli.node.test_guards import node_command
@@ -44,7 +42,7 @@ async def cluster(directory: Path) -> AsyncIterator[tuple[Manager, Client]]:
         aclosing(Client("manager", str(directory / "manager.sock"))) as client,
     ):
         for node in list(manager.memory.nodes()):
-            report = NodeReport(description=with_plugins(node, OWN_CAPABILITIES).description)
+            report = NodeReport(description=node.description)
             await manager.kv.txn(
                 (), (Put(keys.describe_key(node.id).encode(), encode(report)),)
             )
