@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from manager.access.deployer_images import MAX_LISTED
+from manager.operations.credentials import registry_auth_of
 from shoal.model.access.api import Role
 from shoal.model.api.routes.table import ROUTES
 from tests.architecture.test_routes import example
@@ -138,9 +139,11 @@ async def test_deployers_cannot_reuse_secrets_or_registry_logins_elsewhere(port:
     assert (await port.ask("POST /services/create", deployer, spec))[0] == 403
     login = {"X-Registry-Auth": "eyJ1c2VybmFtZSI6ImEiLCJwYXNzd29yZCI6ImIifQ=="}
     await port.root.ask("POST", "/services/create", spec, login)
-    for image, status in ((IMAGE[:-1] + "b", 200), (f"other.{IMAGE}", 403)):
+    for image, has_login in ((IMAGE[:-1] + "b", True), (f"other.{IMAGE}", False)):
         changed = service(Secrets=secrets, Image=image)
-        assert (await port.ask(await update(port), deployer, changed))[0] == status
+        assert (await port.ask(await update(port), deployer, changed))[0] == 200
+        (stored,) = port.manager.memory.services()
+        assert bool(registry_auth_of(port.manager.operations.sealer, stored)) is has_login
     moved, own = service(Secrets=secrets, Image=f"other.{IMAGE}"), login["X-Registry-Auth"]
     assert (await port.ask(await update(port), deployer, moved, X_Registry_Auth=own))[0] == 200
 

@@ -39,7 +39,7 @@ class App:
 
     async def deploy(self, edits: Files | None = None) -> Scan:
         write_files(self.data, edits or {})
-        root, host = BindRoot(path="./data", volume="data", takes_edits=True), self.host
+        root, host = BindRoot(path="./data", volume="data"), self.host
         if "data" in host.volumes:
             state = await host.state(with_files=True)
             sent = (state.sent,) if state.sent else ()

@@ -13,7 +13,7 @@ from manager.apps.history.source_history import app_files
 from manager.apps.intents.kinds import Edit
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps.lifecycle import ScaleRequest
-from shoal.model.apps.files.compose_files import ComposeFiles
+from shoal.model.apps.settings import VersionSources
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.task import ContainerSpec
@@ -198,10 +198,10 @@ async def test_edits_requiring_project_directory_are_rejected(cluster: AppCluste
 async def test_files_stay_until_the_app_is_removed(cluster: AppCluster) -> None:
     await Shop(cluster).deploy()
     await asyncio.sleep(60)
-    assert cluster.memory.all_keyed(ComposeFiles)
+    assert cluster.memory.all_keyed(VersionSources)
     removal = Group(tuple(map(Delete, cluster.memory.services())))
     await cluster.manager.operations.writer.write(lambda: (removal, None))
     await asyncio.sleep(60)
-    assert cluster.memory.all_keyed(ComposeFiles)
+    assert cluster.memory.all_keyed(VersionSources)
     await cluster.remover.remove()
-    assert not cluster.memory.all_keyed(ComposeFiles)
+    assert not cluster.memory.all_keyed(VersionSources)

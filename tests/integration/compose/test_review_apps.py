@@ -39,6 +39,7 @@ from shoal.model.api.apps.deploys import AppRemoval, DeployRequest
 from shoal.model.api.apps.review_apps import ReviewRequest
 from shoal.model.api.apps.settings import SecretsChange, VariablesChange
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
+from shoal.model.api.routes.git_routes import REVIEW_FILES_REMOVE
 from shoal.model.apps.records import Commit
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Delete, Update
@@ -84,6 +85,8 @@ class Agent:
             return 200, msgspec.json.encode({"Volumes": [{"Name": name} for name in own]})
         if request.method == "DELETE":
             volumes.remove((self._node, parse_qs(url.query)["name"][0]))
+            return 204, b""
+        if url.path == REVIEW_FILES_REMOVE.path(app=NAME):
             return 204, b""
         headers = {"X-Registry-Auth": ""}
         return await self._reviews.cluster.answer(self._node, request.target, headers)

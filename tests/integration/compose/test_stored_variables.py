@@ -4,13 +4,15 @@ import asyncio
 
 import pytest
 
+from manager.apps.history.source_history import app_files
+from manager.apps.history.stored_compose_files import file_changes
 from manager.apps.history.versions import stored_versions
 from manager.operations.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.apps.settings import VariablesChange
-from shoal.model.apps.files.compose_files import ComposeFiles
+from shoal.model.apps.files.compose_files import ComposeFiles, app_owner
 from shoal.model.apps.settings import AppSettings, VersionSources
-from shoal.model.changes import Delete, Group
+from shoal.model.changes import Delete
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.services.template import Context, expand
 from tests.integration.compose.settings_app import SettingsApp, with_app
@@ -407,10 +409,14 @@ async def test_app_of_an_earlier_release_takes_variables_also_in_rollbacks(app: 
     text = "services: {db: {image: 'db:1', command: '--requirepass ${PASSWORD}'}}"
     await app.deploy(text, OLD)
     await app.deploy(text.replace(":1", ":2"), OLD)
-    records = tuple(map(Delete, app.cluster.memory.all_keyed(VersionSources)))
-    await app.operations.writer.write(lambda: (Group(records), None))
+    memory, sealer = app.cluster.memory, app.operations.sealer
+    files = app_files(memory, sealer, APP)
+    await app.cluster.manager.write(  # as 0.2 has stored it
+        *file_changes(memory, sealer, app_owner(APP), files, app.clock.now()),
+        *map(Delete, memory.all_keyed(VersionSources)),
+    )
     await app.set(PASSWORD="new")
-    await app.cluster.manager.write(*map(Delete, app.cluster.memory.all_keyed(ComposeFiles)))
+    assert not memory.all_keyed(ComposeFiles)
     await app.rollback(1)
     assert app.container("db").args == ("--requirepass", "new")
 
