@@ -288,12 +288,18 @@ def _with_kept(routes: Routes, earlier: Routes, targets: Collection[RouteTarget]
         members = options["chain"]["middlewares"]
         return {"chain": {"middlewares": [renamed(_plain(member)) for member in members]}}
 
+    def with_renamed_middlewares(router: Router) -> Router:
+        return replace(
+            router,
+            middlewares=tuple(map(renamed, router.middlewares)),
+            peers=tuple(map(with_renamed_middlewares, router.peers)),
+        )
+
     used = {router.name for router in routes.routers}
     routers = (
         replace(
-            router,
+            with_renamed_middlewares(router),
             name=router.name + _KEPT if router.name in used else router.name,
-            middlewares=tuple(map(renamed, router.middlewares)),
         )
         for router in _limited(earlier.routers, targets)
     )

@@ -7,6 +7,7 @@ Names that a user who is limited to apps wrote count only inside the app.
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from manager.ingress.backends import servers_of
@@ -21,7 +22,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT
-from shoal.model.ingress.routes import HTTP, NO_SERVICE, reference
+from shoal.model.ingress.routes import HTTP, NO_SERVICE, Router, reference
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
 
@@ -34,6 +35,17 @@ _ANY_URL = "^(?:https://[^/?]*(:[0-9]+)|[a-z]+://[^/?]*)(?:/|([?])|$)(.*)"
 def qualified(name: str, service: Service) -> str:
     """Return a unique name for Traefik, which reserves `@`. Service names have no dots."""
     return f"{name.replace('@', '%40')}.{service.spec.name}"
+
+
+class Use(NamedTuple):
+    """The name of a middleware, and the service from whose labels it is resolved."""
+
+    name: str
+    user: Service
+
+
+def uses_of(router: Router, service: Service) -> list[Use]:
+    return [Use(name, service) for name in router.middlewares]
 
 
 class Definitions:
@@ -83,6 +95,13 @@ class Definitions:
         """Return the service that defines a backend name, as seen from `user`."""
         found = self._candidates("service", backend, user)
         return found[0][0] if found else None
+
+    def server(self, backend: str, user: Service) -> tuple[Service, Options] | None:
+        """Return a backend's service and its option `server`; None if it cannot be used."""
+        found = self._candidates("service", backend, user)
+        if not found or found[0][1] is None:
+            return None
+        return found[0][0], found[0][1].get("server", {})
 
     def _candidates(
         self, kind: str, name: str, user: Service
@@ -157,10 +176,18 @@ class Definitions:
         self.middlewares[name] = {"redirectRegex": options}
         return name
 
-    def chain(self, names: Sequence[str], user: Service) -> list[str]:
+    def chain(self, uses: Sequence[Use]) -> list[str]:
         """Add middlewares; return their names for Traefik, with chains expanded."""
-        found: list[str] = []
-        waiting = [(name, user) for name in reversed(names)]
+        names = []
+        for (name, service), options in self.expanded(uses):
+            names.append(qualified(name, service))
+            self.middlewares[names[-1]] = self._resolved(name, service, options)
+        return names
+
+    def expanded(self, uses: Sequence[Use]) -> list[tuple[Use, Options]]:
+        """Return middlewares with their defining services and options, with chains expanded."""
+        found: list[tuple[Use, Options]] = []
+        waiting = list(reversed(uses))
         for _ in range(MAX_CHAINED + 1):
             if not waiting:
                 return found
@@ -168,10 +195,9 @@ class Definitions:
             service, options = self._find("middleware", name, user)
             if "chain" in options:
                 members = reversed(options["chain"]["middlewares"])
-                waiting += [(reference(member), service) for member in members]
+                waiting += [Use(reference(member), service) for member in members]
             else:
-                found.append(qualified(name, service))
-                self.middlewares[found[-1]] = self._resolved(name, service, options)
+                found.append((Use(name, service), options))
         raise ValueError(f"it has over {MAX_CHAINED} middlewares, or a chain contains itself")
 
     def _resolved(self, name: str, service: Service, options: Options) -> Options:

@@ -10,7 +10,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from manager.ingress.domain_ownership import Routed, routed_services
-from manager.ingress.middlewares_and_services import Definitions
+from manager.ingress.middlewares_and_services import Definitions, uses_of
 from manager.state.view import View
 from shoal.model.apps.names import service_name
 from shoal.model.apps.versions import app_of
@@ -56,8 +56,8 @@ def route_conflicts(
     changed = others
     if after is not None:
         changed = sorted([*others, (after, new)], key=lambda entry: entry[0].created_at)
-        kept = old.routers if same_app else ()
-        for rule in (router.rule for router in new.routers if router not in kept):
+        kept = [router.without_peers for router in old.routers] if same_app else []
+        for rule in (r.rule for r in new.routers if r.without_peers not in kept):
             yield from _overlaps(rule, _app(after), others)
         if before is None:
             yield from _shadowed_auth_services(after, others)
@@ -154,7 +154,7 @@ def _resolved(definitions: Definitions, entry: Routed) -> list[object]:
     found: list[object] = []
     for router in routes.routers:
         try:
-            chain = definitions.chain(router.middlewares, service)
+            chain = definitions.chain(uses_of(router, service))
             backend = definitions.backend(router.backend, service)
         except ValueError:
             found.append(None)

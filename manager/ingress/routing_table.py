@@ -7,6 +7,7 @@ responds with 503, so that its requests do not fall through to a router without 
 from collections.abc import Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from manager.ingress.domain_ownership import (
     Routed,
@@ -22,8 +23,11 @@ from manager.ingress.middlewares_and_services import (
     RETRY,
     TO_HTTPS,
     Definitions,
+    Use,
     qualified,
+    uses_of,
 )
+from manager.ingress.protection import Part, Protection, Unclear
 from manager.ingress.version_routes import VersionRoutes
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
@@ -32,7 +36,7 @@ from shoal.model.ingress.api import RouteProblem, RouteStatus
 from shoal.model.ingress.delivery import Routing
 from shoal.model.ingress.domain_label import wildcard_of
 from shoal.model.ingress.handovers import AppRoutes
-from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, Router
+from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE, Router, Routes
 from shoal.model.ingress.rules import host_rule
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
@@ -59,6 +63,7 @@ class _TableWriter:
         self._view = view
         self._http = Definitions(view, routed)
         self._versions = VersionRoutes(view, self._http)
+        self._protection = Protection(self._http, routed)
         self._routed = routed
         self._owners = host_owners(routed)
         self._first: dict[tuple[str, str, int], tuple[Service, Router, str]] = {}
@@ -70,7 +75,8 @@ class _TableWriter:
             for problem in routes.problems:
                 http.report(service, problem)
             for router in routes.routers:
-                self._add(service, router)
+                for part in self._parts(service, routes, router):
+                    self._add(service, *part)
         self._versions.write()
         for app in map(app_name, self._view.all_keyed(AppRoutes)):
             self._note_handovers(app)
@@ -114,14 +120,27 @@ class _TableWriter:
                     f" correction, or run the rollback that `shoal status {app}` names",
                 )
 
-    def _add(self, service: Service, router: Router) -> None:
+    def _parts(self, service: Service, routes: Routes, router: Router) -> list[Part]:
+        """Return the router, or those that replace it if its domain inherits protection."""
+        whole = [Part(router, uses_of(router, service))]
+        # COMPAT(stored 0.7): Its domains inherit nothing until the service is updated.
+        if not service.inherits_protection:
+            return whole
+        try:
+            parts = self._protection.parts(service, routes, router)
+        except Unclear as error:
+            self._http.report(service, str(error))
+            return [Part(replace(router, backend=""), ())]
+        return whole if parts is None else parts
+
+    def _add(self, service: Service, router: Router, middlewares: Sequence[Use]) -> None:
         hosts = router.rule.hosts
         for problem in (
             *taken_hosts(self._owners, service.spec, hosts),
             *reserved_hosts(self._view, hosts),
         ):
             self._http.report(service, problem)
-        rule, target = self._rule(service, router), self._target(service, router)
+        rule, target = self._rule(service, router), self._target(service, router, middlewares)
         for scheme in router.schemes:
             requests = (scheme, rule, router.priority)
             if not self._claim(requests, service, router, target["service"]):
@@ -166,7 +185,7 @@ class _TableWriter:
             foreign.append(host_rule(reserved).text)
         return f"({rule.text}) && !({' || '.join(foreign)})" if foreign else rule.text
 
-    def _target(self, service: Service, router: Router) -> Options:
+    def _target(self, service: Service, router: Router, middlewares: Sequence[Use]) -> Options:
         if router.redirects_to:
             redirect = self._http.redirect(router.redirects_to, service)
             return {"middlewares": [redirect], "service": NO_SERVICE}
@@ -174,7 +193,7 @@ class _TableWriter:
             return {"service": CLOSED}
         try:
             target: Options = {
-                "middlewares": [*self._http.chain(router.middlewares, service), RETRY],
+                "middlewares": [*self._http.chain(middlewares), RETRY],
                 "service": self._http.backend(router.backend, service),
             }
         except ValueError as error:
@@ -196,7 +215,7 @@ class _TableWriter:
         if owner is service and first is router:
             return True
         if (
-            first != router
+            first.without_peers != router.without_peers
             or app_of(owner.spec.labels) != app_of(service.spec.labels)
             or shared == CLOSED
         ):

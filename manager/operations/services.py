@@ -8,6 +8,7 @@ from functools import partial
 import msgspec
 
 from manager.ingress.domain_ownership import check_routes
+from manager.ingress.protection_checks import with_protection
 from manager.operations.credentials import read_header, registry_auth_of, seal_registry_auth
 from manager.operations.lookup import find_service
 from manager.operations.service_checks.autoscaled_services import (
@@ -212,7 +213,7 @@ def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetim
     if view.service_named(full.name) is not None:
         raise already_exists("service", full.name)
     check_against_cluster(view, full, identity)
-    return Service(
+    service = Service(
         id=identity,
         created_at=now,
         updated_at=now,
@@ -220,6 +221,7 @@ def new_service(view: View, spec: ServiceSpec, identity: ServiceID, now: datetim
         endpoint=updated_endpoint(full, Endpoint()),
         job_status=_first_job_status(full, now),
     )
+    return with_protection(view, None, service)
 
 
 def changed_service(
@@ -228,7 +230,8 @@ def changed_service(
     """Validate an update and return the changed service to store."""
     spec = resolve_networks(view, _requested_spec(service, request, now))
     check_against_cluster(view, spec, service.id)
-    return _updated_service(service, spec, now, request.rolls_back)
+    updated = _updated_service(service, spec, now, request.rolls_back)
+    return with_protection(view, service, updated, rolls_back=request.rolls_back)
 
 
 def _check_spec(spec: ServiceSpec, now: datetime) -> None:

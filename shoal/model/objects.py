@@ -284,7 +284,10 @@ class JobStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
 
 
 class Service(Object, frozen=True, kw_only=True, gc=False):
-    """A service. `spec_version` grows by one with each accepted change of the spec."""
+    """A service. `spec_version` grows by one with each accepted change of the spec.
+
+    With `inherits_protection`, its domains get the protection of its Traefik routers.
+    """
 
     id: ServiceID
     spec: ServiceSpec
@@ -297,6 +300,8 @@ class Service(Object, frozen=True, kw_only=True, gc=False):
     job_status: JobStatus | None = None
     pending_delete: bool = False
     registry_auth: bytes = b""  # encrypted
+    # COMPAT(stored 0.7): False for a service whose domains that release has stored.
+    inherits_protection: bool = False
 
 
 class ServiceVersion(Object, frozen=True, kw_only=True, gc=False):

@@ -190,6 +190,7 @@ def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]
     yield from unserved_domains(view)
     yield from dns_problems(view)
     yield from ingress.missing_ingress(view)
+    yield from ingress.unprotected_domains(view)
     yield from floating_ip_problems(view, facts)
     yield from ingress.forgeable_addresses(view)
     yield from (paths := list(broken_paths(view, facts, broken)))

@@ -9,10 +9,11 @@ from msgspec.structs import replace
 
 from manager.ingress.front_proxies import forgery_risks, safe_settings
 from manager.ingress.port_conflicts import web_ports
+from manager.ingress.protection_checks import managers_without_protection, open_domains
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
-from manager.monitoring.problems.wording import listed, sentences
+from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.state.service_steps import setting
 from manager.state.serving import gets_requests
 from manager.state.view import View, is_lost, is_stopped
@@ -22,7 +23,7 @@ from shoal.model.api.routes.shoal_routes import INGRESS_ENABLE
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.ingress.routes import routes_of
+from shoal.model.ingress.routes import AREA_MARK, routes_of
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
@@ -78,6 +79,42 @@ def missing_ingress(view: View) -> Iterator[Problem]:
             ),
         ),
     )
+
+
+def unprotected_domains(view: View) -> Iterator[Problem]:
+    """Yield a problem for each service with a domain that bypasses its protection."""
+    # COMPAT(stored 0.7): That release served domains without their service's protection.
+    for service, needs in open_domains(view) if proxy_service(view) is not None else ():
+        name, make = service.spec.name, ServiceActions(view, [service.spec])
+        unclear = next(filter(None, needs.values()), "")
+        first = next(iter(needs))
+        older = managers_without_protection(view)
+        actions = [
+            make.edit("Edit the labels", ["--label-add", "KEY=VALUE"], setting("labels"))
+        ]
+        if older:
+            actions.insert(
+                0, Action(label="Upgrade the managers", command="shoal cluster upgrade")
+            )
+        elif not unclear:
+            actions.insert(0, make.restart("Restart, to protect the domain"))
+        yield Problem(
+            id=f"open-domain/{name}",
+            kind=ProblemKind.ROUTE,
+            severity=Severity.CRITICAL,
+            title=f"{listed([domain.name for domain in needs])} can be reached without the"
+            f" protection of {name}",
+            reason=sentences(
+                "The service's Traefik labels ask for a login or limit who may connect, but not"
+                " at this domain",
+                f"Shoal on {listed(older)} is too old to protect it" if older else "",
+                capitalized(unclear)
+                or "It gets that protection with the service's next update or restart. To keep"
+                f" it public, first give it a router with the rule Host(`{first.host}`)",
+            ),
+            services=(name,),
+            actions=tuple(actions),
+        )
 
 
 def forgeable_addresses(view: View) -> Iterator[Problem]:
@@ -142,7 +179,7 @@ def _addresses(service: Service, route: FailingRoute) -> list[str]:
     return [
         address
         for router in routes_of(service.spec).routers
-        if router.name.replace("@", "%40") == route.router
+        if router.name.replace("@", "%40") == route.router.partition(AREA_MARK)[0]
         for address in router.urls or (router.rule.text,)
     ]
 

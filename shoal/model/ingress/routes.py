@@ -30,6 +30,8 @@ NO_SERVICE = "noop@internal"
 """Traefik's service for routers that only redirect."""
 OWN_TLS = "own-tls:"
 """Prefix of Traefik transport names (`own-tls:DOMAIN`) for containers that serve TLS."""
+AREA_MARK = "#"
+"""Comes between the name of a domain's router and the number of a part of it."""
 _OWN_LABELS = (DOMAIN_LABEL, REDIRECT_LABEL, TLS_PORT_LABEL)
 _ENTRY_POINTS = {
     HTTP: re.compile(r"(web|http|insecure|unsecured?|plain|public|external|port|80)+"),
@@ -44,6 +46,9 @@ class Router(msgspec.Struct, frozen=True, kw_only=True):
         backend: the name of a Traefik service; "" if an invalid label disabled the router.
         domains: names to get certificates for, besides those of the rule.
         redirects_to: a URL without a path. Such a router has no backend.
+        domain: the domain and path of the domain label that Shoal has made this router for.
+        peers: for such a router, the routers with rules in the same labels, whose protection it
+            inherits. One whose rule or entry points are invalid is disabled here.
     """
 
     name: str
@@ -55,6 +60,13 @@ class Router(msgspec.Struct, frozen=True, kw_only=True):
     domains: tuple[str, ...] = ()
     observability: Options | None = None
     redirects_to: str = ""
+    domain: DomainRoute | None = None
+    peers: tuple["Router", ...] = ()
+
+    @property
+    def without_peers(self) -> "Router":
+        """The router for a comparison of the requests that it takes, and their backend."""
+        return replace(self, peers=())
 
     @property
     def urls(self) -> tuple[str, ...]:
@@ -161,6 +173,7 @@ class _LabelReader:
         self._service = service
         self._problems: list[str] = []
         self._wrong: set[tuple[str, ...]] = set()
+        self._unreadable: list[Router] = []
         self._http = self._traefik_options(labels)
         self._backends = {
             name: options and options["loadBalancer"]
@@ -204,6 +217,8 @@ class _LabelReader:
                 self._problems.append(f"middleware {name} {problem}")
                 middlewares[name] = None
         routers = tuple(self._routers())
+        peers = (*(router for router in routers if router.domain is None), *self._unreadable)
+        routers = tuple(replace(r, peers=peers) if r.domain else r for r in routers)
         try:
             routers += tuple(self._redirect_routers(routers))
         except ValueError as error:
@@ -236,6 +251,9 @@ class _LabelReader:
                     )
             except ValueError as error:
                 self._problems.append(f"router {name}: {error}")
+                self._unreadable.append(
+                    Router(name=name, rule=Rule(""), priority=0, schemes=(), backend="")
+                )
 
     def _redirect_routers(self, serving: Sequence[Router]) -> Iterator[Router]:
         """Yield a router for each redirected domain; raises ValueError."""
@@ -277,7 +295,7 @@ class _LabelReader:
         if "entryPoints" not in options:
             defaults["tls"] = {}
         router = self._router(name, defaults | options, route)
-        return replace(router, name=f"{name}:{route.host}{route.path}")
+        return replace(router, name=f"{name}:{route.name}", domain=replace(route, port=0))
 
     def _router(self, name: str, options: Options, route: DomainRoute | None = None) -> Router:
         domains = options.get("tls", {}).get("domains", {}).values()

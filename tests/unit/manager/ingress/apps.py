@@ -43,7 +43,8 @@ class Apps:
             self.add(spec)
 
     def add(self, spec: ServiceSpec, addresses: Sequence[str] = ("127.0.0.1",)) -> Service:
-        service = make_service(spec.name, spec, created_at=at(len([*self.view.services()])))
+        created_at = at(len([*self.view.services()]))
+        service = make_service(spec.name, spec, created_at=created_at, inherits_protection=True)
         self.view.put(service)
         for address in addresses:
             self.view.put(
