@@ -11,8 +11,12 @@ from tests.upgrade.difference import lost
 from tests.upgrade.versions import TODAY, Version
 from tests.upgrade.vocabulary import RESERVED
 
-REMOVED_ROUTES: set[str] = set()
-"""What the last release serves only for older ones: it neither sends nor documents these."""
+REMOVED_ROUTES = {
+    f"GET /shoal/images/{route}/?{parameter}"
+    for route in ("allow", "relay")
+    for parameter in ("node", "ticket")
+}
+"""Undocumented inputs that matter to the last release only beside an older one."""
 
 REMOVED_WORDS = {"shoal/shoal deploy/--host"}
 """Older spellings, and messages that the last release neither sends nor needs."""
