@@ -45,6 +45,7 @@ class Host:
         script = (ROOT / "shoal/cli/distribution/debian/preinst").read_text()
         for name, value in {
             "/usr/bin/shoal": self._shoal,
+            "/usr/lib/shoal": self._state,
             "@VERSION@": wanted.version,
             "@OLDEST@": wanted.oldest,
             "systemctl -q is-active shoal.service": systemctl,
