@@ -42,7 +42,6 @@ SHARED_MODULES = (
     "shoal.model.api.node_checks.host_paths",
     "shoal.model.api.quorum",
     "shoal.model.api.reboots",
-    "shoal.model.api.repositories",
     "shoal.model.api.self_test",
     "shoal.model.api.volume_moves",
     "shoal.model.api.volume_transfer",

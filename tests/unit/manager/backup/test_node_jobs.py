@@ -112,7 +112,6 @@ class CannedNode:
 @pytest.mark.parametrize(
     ("status", "body", "message"),
     [
-        ("404 Not Found", b'{"message": "page not found"}', "older than 0.3.*upgrade it"),
         ("200 OK", b'{"Error": "restic is not installed on w1"}\n', "^restic is not installed"),
         ("200 OK", b'{"Step": "saving files"}\n', "ended the job without a result"),
     ],
