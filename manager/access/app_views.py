@@ -120,7 +120,7 @@ def visible_ingress(view: View, status: IngressStatus) -> IngressStatus:
         spec=IngressSpec(email=status.spec.email, acme_directory=status.spec.acme_directory),
         image="",
         pinned_image="",
-        proxies=status.proxies and replace(status.proxies, warnings=()),
+        proxies=replace(status.proxies, warnings=()),
         routes=tuple(route for route in status.routes if route.service in own),
         problems=tuple(problem for problem in status.problems if problem.service in own),
     )

@@ -104,7 +104,7 @@ def about_dns(ingress: IngressStatus, floating: FloatingIPStatus) -> list[str]:
     live = ", ".join(address for host in hosts for address in host.public_addresses)
     target = live or "the addresses that `shoal ingress status` shows"
     subject = f"the DNS records of {first_names(domains, _NAMED)}"
-    if ingress.proxies and ingress.proxies.has_proxies:
+    if ingress.proxies.has_proxies:
         subject = "your load balancer, CDN or tunnel"
     if not floating.address:
         return [f"Point {subject} to {target}."]

@@ -36,8 +36,6 @@ def with_proxies(spec: IngressSpec, arguments: argparse.Namespace) -> IngressReq
 
 
 def print_proxies(status: IngressStatus) -> None:
-    if status.proxies is None:
-        return
     for flag, name, _ in _FLAGS:
         if ranges := getattr(status.proxies, name):
             print(f"  {flag} {','.join(ranges)}")

@@ -27,7 +27,7 @@ async def await_address_checks(cluster: Cluster, status: IngressStatus) -> Ingre
 
 def dns_advice(status: IngressStatus) -> Iterator[str]:
     """Yield the sentences that tell a user which DNS records to create."""
-    if _is_behind_proxy(status):
+    if status.proxies.has_proxies:
         yield "Point your domains to your load balancer, CDN or tunnel."
         return
     if status.floating_ip:
@@ -68,17 +68,13 @@ def advice_for_domains(status: IngressStatus, domains: Collection[str]) -> Itera
 
 def advice_for_new_domain(status: IngressStatus) -> str:
     """Return the advice for a domain that is not named yet; "" if there is none."""
-    if not status.hosts and not _is_behind_proxy(status):
+    if not status.hosts and not status.proxies.has_proxies:
         return ""
     advice = " ".join(dns_advice(status))
     if not status.dns_names:
         return advice
     names = first_names(sorted(status.dns_names), _MAX_NAMED)
     return f"Shoal manages the DNS records of {names}. For any other domain: {advice}"
-
-
-def _is_behind_proxy(status: IngressStatus) -> bool:
-    return status.proxies is not None and status.proxies.has_proxies
 
 
 def _records(kind: str, addresses: list[str]) -> str:

@@ -122,8 +122,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     floating_ip: str = ""
     image: str = ""
     pinned_image: str = ""
-    # COMPAT(peer 0.3): None from a manager before 0.4.
-    proxies: ProxyStatus | None = None
+    proxies: ProxyStatus = ProxyStatus()
     advice: str = ""
     is_email_refused: bool = False
 

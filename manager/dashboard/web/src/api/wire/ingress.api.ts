@@ -12,7 +12,7 @@ export interface IngressStatus {
   FloatingIP: string;
   Image: string;
   PinnedImage: string;
-  Proxies: ProxyStatus | null;
+  Proxies: ProxyStatus;
   Advice: string;
   IsEmailRefused: boolean;
 }

@@ -215,18 +215,18 @@ function Ingress() {
                   Spec.AcmeDirectory || (Spec.Email ? "Let's Encrypt" : "The cluster's own CA"),
                 Email: Spec.Email,
                 "IP addresses of the nodes": listed(addresses),
-                "Trusted proxies": listed(Proxies?.TrustedProxies),
-                "PROXY protocol from": listed(Proxies?.ProxyProtocol),
+                "Trusted proxies": listed(Proxies.TrustedProxies),
+                "PROXY protocol from": listed(Proxies.ProxyProtocol),
               }}
             />
             {Advice && <p>{withCode(Advice)}</p>}
-            {Proxies && !Proxies.TrustedProxies.length && !Proxies.ProxyProtocol.length && (
+            {!Proxies.TrustedProxies.length && !Proxies.ProxyProtocol.length && (
               <p class="muted">
                 No proxy is trusted. Behind an HTTP proxy or a CDN:{" "}
                 <code>shoal ingress on --trusted-proxy CIDR</code>
               </p>
             )}
-            {Proxies?.Warnings.map((text) => (
+            {Proxies.Warnings.map((text) => (
               <Notice tone="warn">{sentence(text)}</Notice>
             ))}
             {Hosts.filter(({ State }) => ["failed", "starting"].includes(State)).map(
