@@ -8,6 +8,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -18,9 +19,9 @@ from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.cluster.installation.host_facts import read_facts
 from shoal.cli.cluster.installation.installer import Installer, install_hosts
-from shoal.cli.cluster.installation.package_source import choose_source
+from shoal.cli.cluster.installation.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress
-from shoal.common.host.own_files import PACKAGE_CACHE, ROOT
+from shoal.common.host.own_files import BUILD_WARNING, PACKAGE_CACHE, ROOT
 from shoal.common.host.programs.debian_archive import unpack_packages
 from shoal.model.api.apps.deploys import Progress
 from shoal.model.errors import FailedPrecondition, PermissionDenied
@@ -256,6 +257,21 @@ async def test_damaged_package_of_the_manager_is_built_again(system, host, tmp_p
         kept.write_bytes(damaged(kept.read_bytes())[-1])
         with pytest.raises(FailedPrecondition, match="the tools that build the package"):
             await deliver()  # this host is offline
+
+
+async def test_warning_of_a_hosts_build_is_shown(host, tmp_path, monkeypatch, capsys) -> None:
+    build = (
+        f"""cat >/dev/null; echo 'a notice of pip' >&2; echo '{BUILD_WARNING}old etcd' >&2"""
+    )
+    monkeypatch.setattr(f"{Installer.__module__}._BUILD", build)
+    monkeypatch.setattr(f"{Installer.__module__}._BUILD_TOOLS", ("dpkg",))
+    monkeypatch.setattr(PackageSource, "wheel", AsyncMock(return_value=b"wheel"))
+    source = PackageSource(version="0.8.0", digest=SOURCE, files={}, is_own=True)
+    installer = Installer(source, HostProgress(Rows()), tmp_path)
+    await installer.deliver([await installer.survey(host, await read_facts(host))], keepers=[])
+    shown = "".join(capsys.readouterr())
+    assert "old etcd" in shown
+    assert "a notice of pip" not in shown
 
 
 async def test_transfer_that_loses_bytes_is_refused(system, host, tmp_path) -> None:
