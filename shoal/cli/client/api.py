@@ -32,11 +32,6 @@ T = TypeVar("T")
 Query = Mapping[str, str] | Sequence[tuple[str, str]]
 
 
-# COMPAT(peer 0.5): Callers catch this to fall back, or to ask for an upgrade.
-class UnknownRoute(NotFound):
-    """The host runs a version that lacks the requested route."""
-
-
 class Client:
     """The API of one host. Paths are not percent-encoded; a body is bytes, chunks or JSON.
 
@@ -185,7 +180,7 @@ def _error(head: ResponseHead, content: bytes) -> ClusterError:
     body = parse_error(head.status, content)
     if body.code == ErrorCode.UNKNOWN_ROUTE:
         advice = "this command needs a newer Shoal on the cluster: upgrade it"
-        return UnknownRoute(f"{advice} ({body.message})")
+        return NotFound(f"{advice} ({body.message})").with_code(body.code)
     error = error_from_status(head.status, body.all_lines, body.code)
     seconds = head.headers.get("retry-after", "")
     if isinstance(error, Unavailable) and seconds.isdecimal():

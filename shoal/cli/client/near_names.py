@@ -8,9 +8,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 
-from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.api import Client
 from shoal.model.api.routes import docker_routes, shoal_routes
-from shoal.model.errors import ClusterError, NotFound, PermissionDenied
+from shoal.model.errors import ClusterError, ErrorCode, NotFound, PermissionDenied
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import with_suggestion
 
@@ -76,7 +76,7 @@ async def _suggest(
 ) -> None:
     # A user who is limited to apps is refused an app that does not exist, like any other one.
     causes = (NotFound, PermissionDenied) if listing is _apps else (NotFound,)
-    if not names or not isinstance(error, causes) or isinstance(error, UnknownRoute):
+    if not names or not isinstance(error, causes) or error.code == ErrorCode.UNKNOWN_ROUTE:
         return
     with suppress(ClusterError, TimeoutError):  # the command's own error is the one to report
         async with asyncio.timeout(_SECONDS):
