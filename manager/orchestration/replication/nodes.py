@@ -61,7 +61,7 @@ def obstacle(view: View, node: Node, size: int) -> str:
     if why := filters.ready(filters.demand_of(ServiceSpec(), {}), node, Load(view)):
         return why.text
     if (report := replication_of(view, node.id)) is None:
-        return "its version of Shoal has no replicated volumes; upgrade it"
+        return "it has not reported its free disk space yet"
     if report.obstacle:
         return report.obstacle
     if size and size > (free := max(0, report.free_bytes - _promised(view, node.id, report))):

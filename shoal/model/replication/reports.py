@@ -104,11 +104,12 @@ class ReplicationReport(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class NodeReplication(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A node's last report, keyed by node ID. `report` is None if its agent sends none.
+    """A node's last report, keyed by node ID.
 
     `incarnation`: the cluster's when the report arrived, which tells it from a restored one.
     """
 
     table = "node-replication"
+    # COMPAT(stored 0.2): None after a report of an agent before 0.3.
     report: ReplicationReport | None = None
     incarnation: int = 0

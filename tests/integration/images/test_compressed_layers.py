@@ -146,7 +146,7 @@ async def test_plain_layer_travels_as_gzip(
         relay_to(holder, lab, tmp_path / "manager") as relay,
     ):
         source = relay if is_relayed else holder
-        # Nodes before 0.6 do not ask for gzip.
+        # A reader that does not ask for gzip gets the plain layer.
         assert await get(source, f"/v2/made/blobs/{sha(LAYER)}") == (200, LAYER)
         name = f"made@{theirs.find('made:1').manifest_digest}"
         image = await mine.pull(name, peers=Peers(endpoints=(source,), made_here=True))

@@ -97,11 +97,11 @@ def test_service_waits_if_only_a_stale_copy_is_up(cluster):
     assert cluster.place().endswith("that it lacks: shoal volume promote data --node NODE")
 
 
-@pytest.mark.parametrize("damage", ["incomplete", "downgraded"])
+@pytest.mark.parametrize("damage", ["incomplete", "unreported"])
 def test_unusable_copy_is_not_promoted(cluster, damage):
     cluster.agents["n2"].overrides["data"] = {"is_complete": False}
     cluster.obey()
-    if damage == "downgraded":
+    if damage == "unreported":
         cluster.put(NodeReplication(id=NodeReplication.id_for("n2")))
     cluster.cut("n1")
     cluster.decide()
