@@ -118,6 +118,8 @@ class AppCluster:
         self.registry_headers: list[str] = []
         # Returns the status that a task gets instead of starting, if any.
         self.start_fault: Callable[[Task], TaskStatus | None] = lambda _: None
+        # The same for a task that fetches its image while its predecessor runs.
+        self.pull_fault: Callable[[Task], TaskStatus | None] = lambda _: None
         self.silenced: set[TaskID] = set()  # their agents report nothing more
         self.listening: dict[str, list[int]] = {}  # the ports of containers, by their IDs
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
@@ -260,7 +262,7 @@ class AppCluster:
             elif task.status.state is TaskState.ASSIGNED and kept_predecessor(
                 self.memory, task
             ):
-                self._agents.create_task(self._live(task, ((0, TaskState.READY),)))
+                self._prepare(task)
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)
                 if (fault := self.start_fault(task)) is not None:
@@ -276,6 +278,13 @@ class AppCluster:
                 if not self.node_files.provide(task):
                     life = ((0, TaskState.REJECTED),)
                 self._agents.create_task(self._live(task, life))
+
+    def _prepare(self, task: Task) -> None:
+        if (fault := self.pull_fault(task)) is None:
+            self._agents.create_task(self._live(task, ((0, TaskState.READY),)))
+        else:
+            self._started.add(task.id)
+            self._agents.create_task(self.report(task, fault, delay=0.1))
 
     async def _live(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
         for seconds, state in life:

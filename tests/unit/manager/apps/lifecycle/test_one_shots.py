@@ -109,13 +109,13 @@ async def test_changed_job_runs_again_and_restart_makes_it_a_service(
 
 @pytest.mark.release
 @simulated
-async def test_existing_or_restart_always_services_do_not_become_jobs(
-    cluster: AppCluster,
-) -> None:
-    await cluster.deploy(project(late="job", changed="web"))  # returns before `late` exits
-    always = {"image": "once", "restart": "always"}
-    verdict = await cluster.deploy(project(late="job", changed="once", always=always))
-    assert {"always", "changed"} <= {failure.service for failure in verdict.failures}
+async def test_restart_always_services_do_not_become_jobs(cluster: AppCluster) -> None:
+    def always(**images):
+        return project(**{k: {"image": v, "restart": "always"} for k, v in images.items()})
+
+    await cluster.deploy(always(late="job", changed="web"))  # returns before `late` exits
+    verdict = await cluster.deploy(always(late="job", changed="once", new="once"))
+    assert {"new", "changed"} <= {failure.service for failure in verdict.failures}
     assert not any(is_job(service.spec) for service in cluster.memory.services())
     assert len(task_states(cluster, "late")) > 1
 

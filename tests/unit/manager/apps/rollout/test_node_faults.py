@@ -87,6 +87,8 @@ def test_update_avoids_nodes_that_cannot_start_tasks(fault, order):
     async def run(shop):
         await shop.deploy(site("old", **ORDERS[order]))
         failed = break_nodes(shop, fault, count=2)
+        if fault is OFFLINE:
+            shop.pull_fault = shop.start_fault
         assert (await shop.deploy(site("new", **ORDERS[order]))).succeeded
         assert running(shop) == ["new"] * 3
         assert len(failed) == 2
