@@ -10,9 +10,11 @@ from msgspec.structs import replace
 from manager.access.settings import Settings
 from manager.ca import authority
 from manager.ca.authority import ClusterAuthority
+from shoal import __version__
 from shoal.model.api.problems import ProblemKind as Kind
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
+from shoal.model.nodes.release import RELEASE_ENTRY
 from tests.advice import Table
 from tests.simulation import virtual_time
 from tests.simulation.advice.of_apps import on, service
@@ -50,6 +52,18 @@ async def new_client_of_a_node_without_shoal(user: User):
     user.world.hosts["n2"].kill()
     await asyncio.sleep(60)
     await user.type("shoal app restart shop/web", may_fail=True)
+
+
+@row(
+    Kind.NODE_UNREACHABLE,
+    "old/",
+    "shoal cluster upgrade",
+    person="Simulated hosts have no package to upgrade.",
+)
+async def connected_node_of_a_release_that_is_too_old(user: User):
+    host = user.world.hosts["n2"]
+    host.add_plugin(RELEASE_ENTRY, "0.6.0")  # the last entry counts
+    return partial(host.add_plugin, RELEASE_ENTRY, __version__)
 
 
 @row(Kind.QUORUM_LOST, "quorum", RESTART, size=THREE_MANAGERS)

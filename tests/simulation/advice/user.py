@@ -138,8 +138,14 @@ class User(Reader):
 
     @override
     def can_run(self, command: str) -> bool:
-        """Simulated hosts have no CA, and nothing for the other commands to look at."""
-        lacking = ("shoal doctor", "shoal logs", "shoal cluster log-driver", "swarm ca")
+        """Simulated hosts have no CA or package, and nothing for the other commands to read."""
+        lacking = (
+            "shoal doctor",
+            "shoal logs",
+            "shoal cluster log-driver",
+            "shoal cluster upgrade",
+            "swarm ca",
+        )
         return not any(words in command for words in lacking)
 
     def answer(self, node: NodeID, target: str) -> Answer | None:

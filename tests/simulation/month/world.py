@@ -95,6 +95,8 @@ class _Outside(OutsideServices):
     async def _answer(self, node, path, headers):
         if path.partition("?")[0] == "/volumes":
             return 200, json.dumps({"Volumes": []}).encode()
+        if path.startswith("/shoal/review-files/"):
+            return 204, b""
         return await self.registry.answer(node, path, headers)
 
 

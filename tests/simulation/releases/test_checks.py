@@ -40,7 +40,7 @@ def test_update_before_the_canary_has_passed_is_detected(monkeypatch):
 def test_rollout_that_a_new_leader_ignores_is_detected(monkeypatch):
     async def script(world):
         await world.developers["shop"].deploy(patience=0.1)
-        monkeypatch.setattr(Rollouts, "_start", lambda *_: None)
+        monkeypatch.setattr(Rollouts, "_drive", lambda *_: asyncio.Event().wait())
         await replace_leader(world)
 
     with pytest.raises(AssertionError, match="the rollout of shop has not ended"):
