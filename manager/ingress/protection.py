@@ -190,7 +190,8 @@ def _only_redirects(router: Router, chain: _Chain) -> bool:
     if router.backend == NO_SERVICE:
         return bool(chain.of_kinds(_REDIRECTS))
     if HTTPS not in router.schemes and chain.of_kinds({"redirectScheme"}):
-        return True
+        # It serves the requests that a front proxy has received over HTTPS.
+        return not chain.of_kinds(_GUARDS)
     return bool(chain.of_kinds({"redirectRegex"})) and not chain.guards
 
 

@@ -99,6 +99,22 @@ async def test_domain_follows_protection_that_is_added_or_removed(visitors: Visi
     assert not asks_for_password(visitors, "new.test")
 
 
+@pytest.mark.parametrize("middlewares", ["secure,login", "login,secure"])
+def test_router_behind_a_front_proxy_protects_although_it_redirects(middlewares) -> None:
+    labels = PROTECTED | {
+        "middlewares.secure.redirectscheme.scheme": "https",
+        "routers.a.entrypoints": "web",
+        "routers.a.middlewares": middlewares,
+    }
+
+    async def run(visitors: Visitors) -> None:
+        await report_release(visitors.shop, is_current=True)
+        assert await visitors.deploy({"web": web(labels, "new.test")})
+        assert asks_for_password(visitors, "new.test")
+
+    visited(run)()
+
+
 @visited
 async def test_unclear_domain_is_refused_and_the_named_way_works(visitors: Visitors) -> None:
     await report_release(visitors.shop, is_current=True)
