@@ -93,7 +93,7 @@ class Node:
             self.silent_queries -= 1
             return []
         digest = reference.digest
-        copy = Copy(digest=digest, made_here=digest not in self.pulled, node=NODE.id)
+        copy = Copy(digest=digest, made_here=digest not in self.pulled, node=NODE.id, now=at(0))
         return [copy] if digest in self.blobs else []
 
     async def connect(self, _node):
