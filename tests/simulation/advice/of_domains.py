@@ -3,12 +3,16 @@
 import asyncio
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from manager.ingress.dns import addresses, controller
 from manager.ingress.dns.pauses import SYNC_SECONDS
 from manager.ingress.dns.zone_edits import RecordSet
 from shoal.model.api.problems import ProblemKind as Kind
+from shoal.model.changes import Group, Update
 from shoal.model.ingress.dns_records import Lookup
 from tests.advice import Table
+from tests.simulation.advice.of_apps import service
 from tests.simulation.advice.user import User
 
 ROWS = Table()
@@ -89,3 +93,19 @@ async def ingress_that_believes_all_visitors(user: User):
 )
 async def ingress_that_believes_all_visitors_and_has_other_flags(user: User):
     await user.type(f"{INSECURE} --traefik-arg accesslog=true --traefik-arg log.level=INFO")
+
+
+@row(Kind.ROUTE, "open-domain/", "shoal app restart")
+async def domain_that_0_7_has_stored_without_protection(user: User):
+    labels = {
+        "traefik.enable": "true",
+        "traefik.http.routers.site.rule": "Host(`site.test`)",
+        "traefik.http.routers.site.middlewares": "office",
+        "traefik.http.middlewares.office.ipallowlist.sourcerange": "192.0.2.0/24",
+        "traefik.http.services.site.loadbalancer.server.port": "80",
+    }
+    web = service(deploy={"labels": labels}, **{"x-shoal-domain": "new.test:80"})
+    await user.deploy(web=web)
+    stored = user.manager.memory.service_named("shop_web")
+    unprotected = Update(replace(stored, inherits_protection=False))
+    await user.manager.commit.commit([Group((unprotected,), "as 0.7 stored it")])
