@@ -168,7 +168,6 @@ class Node(Object, frozen=True, kw_only=True, gc=False):
         answered_at: when its host last responded on the agent's port, as it does while only the
             daemons are down. This extends the grace period. None once the host is silent.
         doubted: a session that is invalid because its manager does not respond.
-        shares_images: its agent can pull images from other nodes, not only from registries.
         spec_since: the revision since which the spec is unchanged, as far as this manager
             remembers. Not stored.
     """
@@ -194,6 +193,7 @@ class Node(Object, frozen=True, kw_only=True, gc=False):
     trust: str = ""
     left: bool = False
     routes: tuple[str, ...] = ()
+    # COMPAT(stored 0.7): The alerts' local copy of the managers has it. Nothing reads it.
     shares_images: bool = False
     session: NodeSession | None = None
     spec_since: int = 0
