@@ -19,7 +19,7 @@ from manager.state.view import View
 from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.passphrases import FormerSchedule
-from shoal.model.cluster_backups import BackupSchedule, Destination
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination, LastBackup
 from shoal.model.errors import ClusterError, FailedPrecondition
 
 TimesAt = Callable[[BackupSource], Awaitable[Sequence[datetime]]]
@@ -64,8 +64,7 @@ def pruning_of(
     """Compare a retention with the last one. `volumes` is None if none are backed up."""
     last = retentions.last_at(view, destination)
     last_volumes = last.volumes if last else None
-    has_files = bool(view.all_keyed(BackupSchedule) or view.all_keyed(FormerSchedule))
-    keeps_files = keep >= last.keep if last else not has_files
+    keeps_files = keep >= last.keep if last else not _has_had_schedule(view)
     keeps_volumes = volumes and last_volumes and not _longer_periods(last_volumes, volumes)
     return Pruning(
         destination=destination,
@@ -74,6 +73,12 @@ def pruning_of(
         volumes=None if keeps_volumes else volumes,
         last_volumes=last_volumes,
     )
+
+
+def _has_had_schedule(view: View) -> bool:
+    # COMPAT(stored 0.3): A schedule that it turned off has left only its `LastBackup`.
+    kinds = (BackupSchedule, FormerSchedule, LastBackup)
+    return any(view.keyed(kind, SCHEDULED) is not None for kind in kinds)
 
 
 def _longer_periods(last: Retention, new: Retention) -> dict[str, int]:

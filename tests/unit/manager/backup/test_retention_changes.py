@@ -22,6 +22,7 @@ from shoal.model.api.schedule_changes import RetentionChange, ScheduleChange, Vo
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.backups.former_retentions import FormerRetentions
 from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.backups.passphrases import FormerSchedule
 from shoal.model.changes import Create, Delete
 from shoal.model.cluster_backups import (
     SCHEDULED,
@@ -209,6 +210,18 @@ async def test_repository_with_unknown_retention_is_not_pruned_without_consent(a
     ):
         await site.schedule("@daily --to=/backups --volumes")
     assert backup_status(site.memory, apps.now()).schedule is None
+
+
+@simulated
+async def test_files_of_a_schedule_that_left_no_former_one_need_consent(apps) -> None:
+    site = await with_history(apps)
+    await site.request(api.BACKUP_UNSCHEDULE)
+    former = (*site.memory.all_keyed(FormerRetentions), *site.memory.all_keyed(FormerSchedule))
+    last = LastBackup(id=LastBackup.id_for(SCHEDULED), root_ca="")
+    await apps.manager.write(*map(Delete, former), put(site.memory, last))
+    apps.storage.file_times = [apps.now()] * 20
+    with pytest.raises(FailedPrecondition, match="14 of 20 cluster backups"):
+        await site.schedule("@daily --to=/backups")
 
 
 @simulated
