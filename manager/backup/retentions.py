@@ -3,12 +3,12 @@
 from manager.backup.storage_names import storage_name
 from manager.state.keyed_changes import edit
 from manager.state.view import View
-from shoal.model.api.repositories import Retention
 from shoal.model.api.schedule_changes import DEFAULT_KEEP
 from shoal.model.backups.former_retentions import FormerRetention, FormerRetentions
 from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Change
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination
+from shoal.model.volumes.retention import Retention
 
 _MOST_PLACES = 16
 

@@ -5,13 +5,13 @@ from datetime import datetime
 
 import msgspec
 
-from shoal.model.api.repositories import Retention
 from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import TaskID
 from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
 from shoal.model.volumes.locations import TaskVolumes
+from shoal.model.volumes.retention import Retention
 
 SCHEDULED, MANUAL = "scheduled", "manual"
 

@@ -10,7 +10,7 @@ from itertools import pairwise
 from manager.backup.definitions.definition import AppDefinition
 from manager.backup.storage.repository_retention import expired
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention
+from shoal.model.volumes.retention import Retention
 
 
 def definition_tags(definition: AppDefinition, digest: str) -> dict[str, str]:

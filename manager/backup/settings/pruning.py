@@ -16,11 +16,11 @@ from manager.backup.storage.repository_retention import expired
 from manager.backup.take_over import own_backups_since
 from manager.backup.volumes.storages import Storages, read_snapshots
 from manager.state.view import View
-from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.passphrases import FormerSchedule
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination, LastBackup
 from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.volumes.retention import Retention
 
 TimesAt = Callable[[BackupSource], Awaitable[Sequence[datetime]]]
 """Returns the times of the cluster's backup files at a place."""

@@ -13,7 +13,6 @@ from manager.orchestration.services.cron_jobs import why_no_schedule
 from manager.state.keyed_changes import delete, edit, put
 from manager.state.view import View
 from manager.store.encryption import Sealer
-from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.app_definitions import DefinitionBackup
@@ -33,6 +32,7 @@ from shoal.model.cluster_backups import (
     ScheduleSpec,
 )
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.volumes.retention import Retention, check_retention
 
 MAX_KEPT = 10_000
 NO_SCHEDULE = (

@@ -14,7 +14,6 @@ from manager.backup.volumes.selection import protection_changed
 from manager.backup.volumes.storages import OpenVolumes, Storages
 from manager.operations.operations import Operations
 from shoal.common.clock import Clock
-from shoal.model.api.repositories import Retention
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.image_backups import ImageBackup
@@ -24,6 +23,7 @@ from shoal.model.backups.volume_backups import VolumeSchedule
 from shoal.model.changes import Delete, Group
 from shoal.model.cluster_backups import ScheduleRequest
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.volumes.retention import Retention
 
 
 class ScheduleChanges:

@@ -11,9 +11,9 @@ from heapq import nlargest
 from itertools import pairwise
 
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention
 from shoal.model.cluster_backups import MANUAL
 from shoal.model.requested_backups import KEPT_FOR
+from shoal.model.volumes.retention import Retention
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, DOUBT
 
 HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")

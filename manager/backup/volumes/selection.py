@@ -11,7 +11,6 @@ from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.state.keyed_changes import put
 from manager.state.view import View, is_review_app
-from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord, VolumeSchedule
@@ -19,6 +18,7 @@ from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names, with_suggestion
+from shoal.model.volumes.retention import Retention, check_retention
 
 MAX_APPS = 1000
 _APP = re.compile(r"\w[\w.-]{0,199}")

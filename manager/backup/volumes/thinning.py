@@ -12,7 +12,7 @@ from manager.backup.due import THINNING, due_at
 from manager.backup.storage.repository_retention import has_shrunk
 from manager.backup.volumes.status import Schedule
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention
+from shoal.model.volumes.retention import Retention
 
 MOST_UNTHINNED = 24
 """So many backups may follow a thinning without another."""

@@ -15,7 +15,6 @@ from shoal.cli.backup.volume_status import (
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, has_terminal, is_wanted
-from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUPS_OFF,
     VOLUME_BACKUPS_SELECT,
@@ -24,6 +23,7 @@ from shoal.model.api.routes.shoal_routes import (
 from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
 from shoal.model.api.volume_backups import VolumeBackupStatus
 from shoal.model.errors import InvalidArgument
+from shoal.model.volumes.retention import Retention, check_retention
 
 _PERIOD = re.compile(r"(hourly|daily|weekly|monthly)=([0-9]{1,9})")
 

@@ -1,4 +1,4 @@
-"""The restic repositories of volumes: a node's access to one, and how long snapshots are kept.
+"""The restic repositories of volumes: a node's access to one.
 
 POST /shoal/repository-tunnel/ID    from a manager to an agent: waits for a connection of the
                                     job's restic, then carries its bytes
@@ -6,10 +6,7 @@ POST /shoal/repository-tunnel/ID    from a manager to an agent: waits for a conn
 
 from typing_extensions import override
 
-from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON
-
-MAX_RETAINED = 1000
 
 
 class RepositoryAccess(FullJSON, frozen=True, kw_only=True):
@@ -29,26 +26,3 @@ class RepositoryAccess(FullJSON, frozen=True, kw_only=True):
     @override
     def __repr__(self) -> str:
         return f"RepositoryAccess(tunnel={self.tunnel!r})"
-
-
-class Retention(FullJSON, frozen=True, kw_only=True):
-    """For how many hours, days, weeks and months that have a backup the last one is kept."""
-
-    hourly: int = 24
-    daily: int = 7
-    weekly: int = 4
-    monthly: int = 6
-
-
-def check_retention(retention: Retention) -> None:
-    counts = {name: getattr(retention, name) for name in retention.__struct_fields__}
-    for name, count in counts.items():
-        if not 0 <= count <= MAX_RETAINED:
-            raise InvalidArgument(
-                f"keep 0 to {MAX_RETAINED} {name} backups, not {count}",
-                field=f"Retention.{name.title()}",
-            )
-    if not any(counts.values()):
-        raise InvalidArgument(
-            "keep at least one hourly, daily, weekly or monthly backup", field="Retention"
-        )

@@ -2,9 +2,9 @@
 
 from msgspec.structs import asdict, replace
 
-from shoal.model.api.repositories import Retention
 from shoal.model.cluster_backups import BackupStatus, Credentials, Destination
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
+from shoal.model.volumes.retention import Retention
 
 DEFAULT_KEEP = 14
 

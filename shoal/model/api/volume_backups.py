@@ -26,9 +26,9 @@ from enum import StrEnum
 from shlex import join
 
 from shoal.model.api.apps.deploys import ServiceFailure
-from shoal.model.api.repositories import Retention
 from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
+from shoal.model.volumes.retention import Retention
 
 
 class VolumeSelection(FullJSON, frozen=True, kw_only=True):

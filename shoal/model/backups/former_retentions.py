@@ -2,8 +2,8 @@
 
 from msgspec import Struct
 
-from shoal.model.api.repositories import Retention
 from shoal.model.objects import KeyedObject
+from shoal.model.volumes.retention import Retention
 
 
 class FormerRetention(Struct, frozen=True, kw_only=True):

@@ -4,12 +4,12 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.cluster_backups import Destination
 from shoal.model.errors import Conflict
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
+from shoal.model.volumes.retention import Retention
 
 DUMP = "dump"
 """The `method` of a backup that is not a copy of the files."""

@@ -12,8 +12,8 @@ from manager.apps.commands.editor import Editor
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.storage.repository_retention import expired
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.api.repositories import Retention
 from shoal.model.apps.backup_or_restore import BackupRule
+from shoal.model.volumes.retention import Retention
 from tests.polling import until
 from tests.unit.manager.backup.backed_up_apps import HOUR
 from tests.unit.manager.backup.migrating_app import release, with_shop

@@ -12,13 +12,13 @@ from manager.backup.definitions.definition import decoded
 from manager.backup.definitions.status import definition_statuses
 from manager.store.draft import Draft
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Create, Update
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.volumes.retention import Retention
 from tests.builders import at, make_service, make_spec
 from tests.unit.manager.backup.backed_up_apps import HOUR, backed_up_apps
 from tests.unit.manager.backup.defined_apps import (

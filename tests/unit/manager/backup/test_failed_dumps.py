@@ -5,11 +5,11 @@ import re
 
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.status import backup_status
-from shoal.model.api.repositories import Retention
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Delete
 from shoal.model.formats.wording import utc_text
+from shoal.model.volumes.retention import Retention
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.defined_apps import back_up_shop, defined_apps, with_place
 from tests.unit.manager.backup.migrating_app import with_shop

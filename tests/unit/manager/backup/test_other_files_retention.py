@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 from manager.backup.storage.repository_retention import expired
 from manager.backup.volumes.other_files import with_other_files
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention
+from shoal.model.volumes.retention import Retention
 
 NOW = datetime(2026, 6, 1, tzinfo=UTC)
 

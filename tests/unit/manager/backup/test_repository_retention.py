@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from manager.backup.storage.repository_retention import expired
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.errors import InvalidArgument
+from shoal.model.volumes.retention import Retention, check_retention
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 HOUR, DAY = timedelta(hours=1), timedelta(days=1)

@@ -8,11 +8,11 @@ from msgspec.structs import replace
 
 from manager.backup.volumes.status import backup_status
 from shoal.model.api import volume_backups
-from shoal.model.api.repositories import Retention
 from shoal.model.backups import volume_jobs
 from shoal.model.backups.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.volumes.retention import Retention
 from tests.polling import until
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.test_volume_schedule import alerted, deploy_untested

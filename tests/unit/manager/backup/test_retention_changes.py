@@ -16,7 +16,6 @@ from manager.backup.volumes import status as volume_status
 from manager.state.keyed_changes import put
 from shoal.cli import confirmation
 from shoal.cli.backup import command, schedule_change
-from shoal.model.api.repositories import Retention
 from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.schedule_changes import RetentionChange, ScheduleChange, VolumeChange
 from shoal.model.backups.app_definitions import DefinitionBackup
@@ -32,6 +31,7 @@ from shoal.model.cluster_backups import (
     ScheduleRequest,
 )
 from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.volumes.retention import Retention
 from tests.unit.manager.backup.backed_up_apps import CREDENTIALS, app_with, simulated
 
 LONG = RetentionChange(hourly=1, monthly=30)

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.volumes.thinning import Thinning
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.repositories import Retention
 from shoal.model.cluster_backups import MANUAL
+from shoal.model.volumes.retention import Retention
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, BEFORE_UPDATE, DOUBT
 
 UNUSUAL = (

@@ -14,13 +14,13 @@ from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.thinning import MOST_UNTHINNED
 from manager.monitoring.alerts.rules import Tracker
 from manager.reboots.obstacles import before_moves
-from shoal.model.api.repositories import Retention
 from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import BackupRequest
 from shoal.model.backups.volume_backups import VolumeBackupRecord, VolumeSchedule
 from shoal.model.changes import Update
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.volumes.retention import Retention
 from tests.polling import until
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import (

@@ -6,10 +6,10 @@ import asyncio
 import pytest
 
 from shoal.cli.backup import command, volume_schedule
-from shoal.model.api.repositories import Retention
 from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import VolumeBackupStatus, VolumeSelection
 from shoal.model.errors import InvalidArgument
+from shoal.model.volumes.retention import Retention
 from tests.builders import at
 
 
