@@ -41,6 +41,7 @@ from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.random_values import SystemIds, random_bytes
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.changes import Change, Create, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import ClusterID, NetworkID, NodeID
@@ -260,7 +261,7 @@ async def describe(
             hostname=HOSTNAMES[node],
             platform=Platform(architecture=architecture, os="linux"),
             resources=Resources(nano_cpus=2_000_000_000, memory_bytes=4 << 30),
-            engine=EngineDescription(engine_version="28.2.2", plugins=plugins),
+            engine=EngineDescription(engine_version="28.2.2", plugins=(OWN_RELEASE, *plugins)),
         ),
         addr="10.0.0.1",
     )

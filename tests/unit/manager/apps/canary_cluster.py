@@ -13,6 +13,7 @@ from manager.ingress.traefik_service import CAPABLE_LABEL
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
+from shoal.common.this_release import OWN_RELEASE
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
@@ -138,7 +139,7 @@ def _reads(requests: int, failed: int = 0) -> Side:
 async def report_ingress_label(manager: Manager) -> None:
     """Let all nodes report that they can run the ingress."""
     for node in list(manager.memory.nodes()):
-        engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
+        engine = EngineDescription(labels={CAPABLE_LABEL: "true"}, plugins=(OWN_RELEASE,))
         report = NodeReport(description=replace(node.description, engine=engine), addr="")
         await manager.kv.txn((), (Put(keys.describe_key(node.id).encode(), encode(report)),))
     await asyncio.sleep(1)

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.changes import Update
-from shoal.model.errors import FailedPrecondition
 from shoal.model.rollouts import Phase, RolloutCheck
 from shoal.model.states import NodeState
 from tests.polling import until
@@ -154,13 +153,11 @@ async def test_version_that_responds_late_has_worked(shop: AppCluster) -> None:
 
 @simulated
 async def test_rollback_keeps_the_release_if_only_the_ingress_failed(shop: AppCluster) -> None:
-    async def refuse(*_) -> None:
-        raise FailedPrecondition("port 80 is in use")
-
-    shop.manager.operations.ingress.turn_on = refuse
     await shop.deploy(project(web="web:1"))
     for _ in "new version", "no changes":
-        assert not (await shop.deploy(SITE, email="")).succeeded
+        verdict = await shop.deploy(SITE, email="invalid")  # so the ingress stays off
+        assert "email" in verdict.summary
+        assert not verdict.succeeded
         await shop.rollback()
         assert shop.images() == {"web": "web"}
 
