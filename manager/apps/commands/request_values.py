@@ -15,8 +15,9 @@ from manager.apps.history.settings import read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.operations.operations import Operations
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.apps.settings import label_notice
+from shoal.model.apps.settings import ProjectVariables, label_notice
 from shoal.model.apps.versions import short_name
+from shoal.model.errors import FailedPrecondition
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -43,10 +44,19 @@ async def with_stored_values(
 async def stored_value_notices(
     operations: Operations, app: str, request: DeployRequest, specs: Iterable[ServiceSpec]
 ) -> list[str]:
-    """Return a notice for each stored value that the deploy newly puts into a label."""
+    """Return a notice for each stored value that the deploy newly puts into a label.
+
+    Raises:
+        FailedPrecondition: the client knows no stored values, so its deploy would undo them.
+    """
     view, sealer = operations.memory, operations.sealer
     if not (values := read_settings(view, sealer, app).values) or request.written is None:
         return []
+    if request.variables == ProjectVariables():
+        raise FailedPrecondition(
+            f"app {app} has stored variables, and this client is too old to use them: upgrade"
+            " the `shoal` command"
+        )
     running = SourceHistory(view, sealer, read_history(view, app)).running()
     return await asyncio.to_thread(
         lambda: [*_label_notices(_source(request), specs, running, values)]

@@ -1,6 +1,9 @@
 """Stored variables and the stored projects that a client before 0.3 has sent."""
 
+import pytest
+
 from shoal.model.api.apps.settings import SettingsList
+from shoal.model.errors import FailedPrecondition
 from tests.integration.compose.settings_app import SettingsApp, _loaded, with_app
 
 SHOP = """\
@@ -34,3 +37,12 @@ async def test_variable_whose_old_value_is_unknown_gets_a_notice(app: SettingsAp
     await deploy_with_old_client(app, SHOP.replace("[PASSWORD]", "[]"))
     await app.set(PASSWORD="new-word")
     assert "builds other entries from PASSWORD" in app.notices
+
+
+@with_app
+async def test_client_that_would_undo_a_stored_value_is_told_to_upgrade(app: SettingsApp):
+    await app.set(PASSWORD="new-word")
+    await app.deploy(SHOP, FILES)
+    with pytest.raises(FailedPrecondition, match="upgrade the `shoal` command"):
+        await deploy_with_old_client(app)
+    assert app.env("web") == {"URL": "db://app:new-word@db"}
