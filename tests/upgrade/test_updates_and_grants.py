@@ -81,6 +81,7 @@ def shop(cluster: Cluster, user: User) -> Iterator[GitApp]:
         user.shoal(*add, "--token-stdin", stdin=server.token, status=1)  # it needs the grant
         user.shoal("git", "grant", "shop", f"--host-path={user.folder}:ro")
         user.shoal("git", "sync", "shop")
+        (app.path / "ingress.pem").write_text(user.shoal("ingress", "ca"))  # by 0.5's `shoal`
         await_site(app, "one")
         yield app
 
