@@ -1,20 +1,25 @@
 """An app is restored from its definition, without its project."""
 
 import asyncio
+from unittest.mock import patch
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
 from manager.apps.history.settings import read_settings
+from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
 from manager.operations.credentials import registry_auth_of
 from manager.state.lifecycle.roles import Sign, role
 from manager.state.view import adopted_volumes, is_stopped
+from shoal.common.compose.file_reader import FileReader
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
+from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.api.apps.settings import VariablesChange
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.routes.route import ADMIN
 from shoal.model.api.volume_backups import RestoreState
@@ -24,6 +29,7 @@ from shoal.model.changes import Create
 from shoal.model.container import Mount
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.locations import AnonymousVolumes
@@ -467,3 +473,39 @@ async def test_variable_stays_withheld_without_its_privileged_service(place) -> 
     async with defined_apps(place) as new:
         assert (await new.recover()).succeeded
         assert await withheld.revealed(new.shop) == withheld.STAND_IN
+
+
+@with_place
+async def test_project_with_the_removed_domain_key_rolls_back_and_returns(place) -> None:
+    def check_serves(apps, domain: str, greeting: str) -> None:
+        assert apps.shop.cluster.service("web").spec.labels[DOMAIN_LABEL] == domain
+        assert apps.shop.env("web") == {"GREETING": greeting}
+
+    compose = """
+services:
+  web:
+    image: shop-web
+    environment: {GREETING: "${GREETING:-hello}"}
+    x-shoal-host: DOMAIN
+"""
+    async with defined_apps(place) as old:
+        with patch.object(FileReader, "refuse_removed_keys"):  # as a client of 0.7 loads it
+            for domain in ("one.test:80", "two.test:80"):
+                await old.deploy(compose.replace("DOMAIN", domain))
+        assert (await old.shop.rollback(1)).succeeded
+        check_serves(old, "one.test:80", "hello")
+        # A change of a variable reads the stored files again.
+        assert (await old.shop.set(GREETING="again")).succeeded
+        check_serves(old, "one.test:80", "again")
+        await old.schedule()
+    place.hand_over()
+    async with defined_apps(place) as new:
+        # The restore turns the ingress on, and these nodes run no Traefik to probe.
+        with patch.object(ResponseCheck, "run"):
+            assert (await new.recover()).succeeded
+            check_serves(new, "one.test:80", "again")
+            change = VariablesChange(
+                set={"GREETING": "restored"}, canary=CanaryOptions(skip=True)
+            )
+            assert (await new.shop.change(change)).succeeded
+            check_serves(new, "one.test:80", "restored")
