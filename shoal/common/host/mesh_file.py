@@ -24,11 +24,6 @@ def mesh_device(config: HostConfig) -> str:
     return f"{config.link_prefix}-mesh"
 
 
-def is_in_a_mesh(config: HostConfig) -> bool:
-    """Whether the host has a membership, also a damaged one."""
-    return _file(config).exists()
-
-
 def load_membership(config: HostConfig) -> MeshMembership | None:
     """Return None if the host is in no mesh; FailedPrecondition if the file is damaged."""
     path = _file(config)

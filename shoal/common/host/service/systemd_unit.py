@@ -5,7 +5,6 @@ import os
 import re
 import shlex
 from pathlib import Path
-from typing import Any
 
 from shoal.common.host.config import HostConfig, load_config
 from shoal.common.linux.programs import run_program
@@ -48,20 +47,10 @@ def start_command(unit_text: str) -> list[str]:
 
 def unit_config() -> HostConfig:
     """Return this host's settings, including overrides from the unit's flags."""
-    flags = _unit_flags()
-    return load_config(flags.pop("config"), flags)
-
-
-def unit_config_file() -> Path | None:
-    """Return the file that the unit names with `--config`, if any."""
-    file: Path | None = _unit_flags()["config"]
-    return file
-
-
-def _unit_flags() -> dict[str, Any]:
     text = run_program(("systemctl", "cat", UNIT)).output if has_systemd() else ""
     parser = argparse.ArgumentParser(allow_abbrev=False)
     parser.add_argument("--config", type=Path)
     for flag in ("--state", "--run", "--instance", "--etcd"):
         parser.add_argument(flag)
-    return vars(parser.parse_known_args(start_command(text))[0])
+    flags = vars(parser.parse_known_args(start_command(text))[0])
+    return load_config(flags.pop("config"), flags)
