@@ -75,6 +75,6 @@ def _open(sealer: Sealer, service: Service) -> str:
 
 
 def read_header(text: str) -> str:
-    """Re-encode `X-Registry-Auth` so that all agent versions can read it; "" if empty."""
+    """Check `X-Registry-Auth`, and re-encode it in one form; "" if it has no credentials."""
     auth = decode_auth(text)
     return encode_auth(auth) if auth is not None else ""

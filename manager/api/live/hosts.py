@@ -62,8 +62,7 @@ class HostHandlers:
         today = await asyncio.to_thread(tables_of, self._view.objects())
         now, ids = self._backend.clock.now(), self._backend.operations.ids
         found = await asyncio.to_thread(forecast, today, node, now, ids)
-        # Only on request: an open dashboard page repeats its forecast, and `shoal node rm` of
-        # earlier releases fails in a script for any risk.
+        # Only on request: an open dashboard page repeats its forecast.
         if event == "drain" and call.flag("search"):
             lost = await node_data_risks(self._view, node.id, self._backend.ask_agent)
             found = replace(found, risks=(*found.risks, *lost))

@@ -127,7 +127,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
         if self.local is None and (self.is_writable or not self.keeps_data):
             yield (
                 f"{self.path}: the request does not have these files of the project: deploy"
-                " with the shoal command of version 0.3 or later"
+                " with `shoal deploy`"
             )
         elif self.volume is None and self.tracked is None:
             yield f"{self.path}: the request has no content for this read-only bind"

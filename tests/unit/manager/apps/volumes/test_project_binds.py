@@ -351,7 +351,7 @@ async def test_absolute_path_in_project_is_uploaded_if_no_node_has_it(shop: AppC
 @simulated
 async def test_invalid_bind_requests_are_rejected(shop: AppCluster) -> None:
     app = BindProject(shop)
-    with pytest.raises(InvalidArgument, match=r"\./data: .* shoal command of version 0\.3"):
+    with pytest.raises(InvalidArgument, match=r"\./data: .* deploy with `shoal deploy`"):
         await shop.deploy(DATA)
     strict: dict[str, Any] = binding("./data:/data")
     strict["volumes"][0]["bind"] = {"create_host_path": False}
