@@ -7,13 +7,9 @@ import asyncio
 import sys
 from unittest.mock import AsyncMock, Mock
 
+from manager.nodes.membership.members_service import MembersService
 from proto.members_pb2 import AdmitRequest
 from shoal.model.releases import Format
-
-try:
-    from manager.nodes.membership.members_service import MembersService
-except ModuleNotFoundError:  # before 0.6
-    from manager.membership.members_service import MembersService
 
 if __name__ == "__main__":
     kv = Mock(status=AsyncMock(return_value=Mock(version="3.5.0")))
