@@ -49,7 +49,8 @@ class ManagersApi:
         """Reject a request unless it comes from a manager of this host's cluster.
 
         Workers may read images, subject to `agent.api.images.sharing`, and call the other copy
-        of a replicated volume, subject to `agent.replication.secondary`.
+        of a replicated volume, subject to `agent.replication.secondary`. They may also ask for
+        the version.
         """
         peer = peer_of_transport(call.request.transport)
         agent, current = self._membership.agent, self._membership.identity

@@ -146,7 +146,7 @@ class DefinedApps:
         await run_controller("definition backups", manager.kv, self.memory, build)
 
     async def deploy(self, compose: str, files=None, **contents: str) -> None:
-        assert (await self.shop.deploy(compose, files)).succeeded
+        assert (await self.shop.deploy(compose, files, no_backup=True)).succeeded
         for volume, content in contents.items():
             await self.apps.disks.put(self.apps.home(volume), volume, content)
 

@@ -40,6 +40,7 @@ def lines(shop):
 
 
 async def promote_worker(shop):
+    await asyncio.sleep(1)  # the leader first writes the nodes' subnets
     manager = ManagerInfo(addr="10.0.0.3:2377", member="3")
     await shop.manager.write(Update(replace(node_named(shop, "w1"), manager=manager)))
 

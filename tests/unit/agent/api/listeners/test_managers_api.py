@@ -38,11 +38,13 @@ def answers(monkeypatch: pytest.MonkeyPatch, route: str, node: str, **peer: Any)
 
 
 @pytest.mark.parametrize("route", sorted(map(str, ROUTES)))
-def test_workers_may_only_read_images_and_call_copies(
+def test_workers_may_only_read_the_version_and_images_and_call_copies(
     monkeypatch: pytest.MonkeyPatch, route: str
 ) -> None:
     """A copy of a volume itself rejects every node except its primary."""
-    is_open = route.startswith(("GET /v2/", "HEAD /v2/", "POST /shoal/copies/"))
+    is_open = route == "GET /version" or route.startswith(
+        ("GET /v2/", "HEAD /v2/", "POST /shoal/copies/")
+    )
     assert answers(monkeypatch, route, "w") is is_open
     assert not answers(monkeypatch, route, "w", cluster_id=ClusterID("other"))
     assert answers(monkeypatch, route, "m", role=Role.MANAGER)
