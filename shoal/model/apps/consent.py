@@ -1,0 +1,101 @@
+"""Which risky changes stop a request until the owner consents, and which are only told. Pure.
+
+A change stops if it may destroy, corrupt or expose data, a rollback would not undo that, and
+the owner's command or edit does not plainly ask for it. The manual prints this table.
+"""
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from shoal.model.apps.risks import RiskKind, RiskyChange
+
+
+class Rule(NamedTuple):
+    """Whether a kind of risky change stops, what the change is, and why it stops or not."""
+
+    stops: bool
+    change: str
+    reason: str
+
+
+def _stops(change: str, reason: str) -> Rule:
+    return Rule(stops=True, change=change, reason=reason)
+
+
+def _tells(change: str, reason: str) -> Rule:
+    return Rule(stops=False, change=change, reason=reason)
+
+
+CONSENT: Mapping[RiskKind, Rule] = {
+    RiskKind.VOLUME_SHARED: _stops(
+        "A service with data gets a second replica, or a volume that holds other data.",
+        "Two writers corrupt a database.",
+    ),
+    RiskKind.VOLUME_DETACHED: _stops(
+        "A volume is replaced, dropped or mounted at another path.",
+        "The service starts without its data, and writes new data elsewhere.",
+    ),
+    RiskKind.OUTSIDE_VOLUMES: _stops(
+        "A container with data outside its volumes is removed, stopped or restarted.",
+        "Those files are lost.",
+    ),
+    RiskKind.UNTRACKED_FILES: _stops(
+        "Files or values that Git does not track are replaced or left out.",
+        "The repository cannot bring them back.",
+    ),
+    RiskKind.DATABASE_VERSION: _stops(
+        "A database gets an image that may refuse, convert or misread its files.",
+        "A rollback does not convert them back.",
+    ),
+    RiskKind.DATABASE_PASSWORD: _stops(
+        "The password that a database was created with changes.",
+        "The database keeps the old one, and refuses its clients and backups.",
+    ),
+    RiskKind.MIGRATION_ENDED: _stops(
+        "A task ends that may be importing or migrating data.",
+        "The data can stay incomplete.",
+    ),
+    RiskKind.JOB_STOPPED: _stops(
+        "A service changes while a changed job that it depends on is stopped.",
+        "New code would run on data that is not migrated.",
+    ),
+    RiskKind.OTHER_PROJECT: _stops(
+        "An app with data was last deployed from another repository or directory.",
+        "Another project would take over its volumes.",
+    ),
+    RiskKind.VARIABLE_REVEALED: _stops(
+        "A service gets a variable that only admins may read.",
+        "Deployers can read it from then on.",
+    ),
+    RiskKind.LIVE_BEFORE_PROMOTION: _stops(
+        "A part of a canary or preview deploy takes effect before `shoal promote`.",
+        "`shoal abort` may not undo it.",
+    ),
+    RiskKind.IMAGE_CHANGED: _tells(
+        "A service with data gets an earlier image, or the new image of its tag.",
+        "The command asks for that image, and databases have their own check.",
+    ),
+    RiskKind.APP_RENAMED: _tells(
+        "A project is deployed under a new name, without the data of its old app.",
+        "The old app keeps running with its data.",
+    ),
+    RiskKind.EDIT_UNDONE: _tells(
+        "A change from the dashboard or `docker service update` is undone.",
+        "No data is lost, and the message names the change.",
+    ),
+    RiskKind.DOMAIN_LOST: _tells(
+        "A removed service had a domain that the project's files do not show.",
+        "`shoal domain add` brings it back.",
+    ),
+    RiskKind.DRAIN: _tells(
+        "A drain stops a service that cannot move to another node.",
+        "Its data stays on the node, and it starts again there.",
+    ),
+}
+
+_TELLING = frozenset(kind.value for kind, rule in CONSENT.items() if not rule.stops)
+
+
+def needs_consent(risk: RiskyChange) -> bool:
+    """Whether the risk stops a request. A kind of a later release does."""
+    return risk.kind not in _TELLING
