@@ -12,7 +12,7 @@ from agent.network.link_plan import ipv6_subnet_of
 from shoal.model.assignment import Assignments
 from shoal.model.ingress.delivery import ABOVE_ALL_LABELS, HEALTH_PATH, LEAVING_ID
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE
-from shoal.model.ingress.traefik_options import Options
+from shoal.model.ingress.traefik_options import NOBODY, Options
 
 _BELOW_ALL_ROUTES = -(10**16)
 _NO_DOMAIN = "(!HostRegexp(`[a-zA-Z]`) || HostRegexp(`:`))"
@@ -78,5 +78,4 @@ def _is_from(ranges: tuple[str, ...]) -> str:
 
 def _answer(status: HTTPStatus) -> Options:
     """Return an allow list that no client is on. Traefik's `ping` would need a restart."""
-    nobody = ["255.255.255.255/32"]
-    return {"ipAllowList": {"sourceRange": nobody, "rejectStatusCode": status.value}}
+    return {"ipAllowList": {"sourceRange": [NOBODY], "rejectStatusCode": status.value}}

@@ -11,6 +11,7 @@ import msgspec
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.tasks.controller import EngineControllers
 from agent.images.image_maker import ImageMaker
+from agent.ingress.forwarded_visitors import forwarding_ranges
 from agent.ingress.hang_watch import Patience
 from agent.ingress.health_url import node_health
 from agent.ingress.path_checks import WEB_PORTS, Ingress
@@ -120,9 +121,11 @@ class ProxyTasks:
             msgspec.json.decode(secrets[key].data, type=KeyPair) for key in routing.certificates
         )
         health = node_health(assignments)
+        forwarders = forwarding_ranges(assignments.mesh)
         for task in _proxy_tasks(assignments):
             stopping = task.desired_state >= TaskState.SHUTDOWN
-            self._proxy(task.id).want(Wanted(routing, certificates, stopping, health))
+            wanted = Wanted(routing, certificates, stopping, health, forwarders)
+            self._proxy(task.id).want(wanted)
 
     async def run(self, on_change: Callable[[], None]) -> None:
         """Keep all Traefik tasks configured; call `on_change` if `loaded` may change."""

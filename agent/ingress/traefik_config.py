@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from agent.ingress.forwarded_visitors import middleware_without, router_without
 from agent.ingress.health_url import NodeHealth, health_routes
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import (
@@ -100,16 +101,22 @@ def configuration_of(
     stopping: bool = False,
     again: bool = False,
     health: NodeHealth | None = None,
+    forwarders: Sequence[str] = (),
 ) -> Configuration:
     """Build Traefik's file. If `stopping`, responses get `Connection: close`.
 
     `again` changes only the probe, so that Traefik loads the same routes once more.
+    `forwarders` are the ranges from which nodes forward visitors.
     """
-    routers, services, middlewares = (
-        dict(routing.http.get(section, {}))
-        for section in ("routers", "services", "middlewares")
-    )
-    services |= _held_backends(routing)
+    routers = {
+        name: router_without(forwarders, router)
+        for name, router in routing.http.get("routers", {}).items()
+    }
+    middlewares = {
+        name: middleware_without(forwarders, middleware)
+        for name, middleware in routing.http.get("middlewares", {}).items()
+    }
+    services = routing.http.get("services", {}) | _held_backends(routing)
     middlewares["close"] = {"headers": {"customResponseHeaders": {"Connection": "close"}}}
     if stopping:
         for name, router in routers.items():

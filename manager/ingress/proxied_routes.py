@@ -15,13 +15,12 @@ from manager.state.view import View
 from shoal.model.ingress.delivery import BELOW_SECURE_ROUTES, Routing
 from shoal.model.ingress.front_proxies import HEADERS, any_overlap, trusted_by
 from shoal.model.ingress.routes import HTTP, HTTPS
-from shoal.model.ingress.traefik_options import Options
+from shoal.model.ingress.traefik_options import ALLOW_LISTS, Options
 
 _WAS_SECURE = "HeaderRegexp(`X-Forwarded-Proto`, `(?i)^(https|wss)$`)"
 """Exactly the requests that Traefik's `redirectScheme` does not redirect."""
 _HAS_VISITOR = "HeaderRegexp(`X-Forwarded-For`, `.`)"
 _HAS_SEVERAL = "HeaderRegexp(`X-Forwarded-For`, `,`)"
-_ALLOW_LISTS = ("ipAllowList", "ipWhiteList")
 _NEED_TLS = ("stsSeconds", "sslRedirect", "sslTemporaryRedirect")
 """Options of the middleware `headers` that act on the scheme of the connection."""
 
@@ -109,7 +108,7 @@ class _Table:
         allowed = (
             text
             for name in middlewares
-            for kind in _ALLOW_LISTS
+            for kind in ALLOW_LISTS
             for text in self.middlewares[name].get(kind, {}).get("sourceRange", ())
         )
         if any_overlap(allowed, trusted):
@@ -132,7 +131,7 @@ def _reading(middleware: Options, strategy: Options) -> Options | None:
     """Return a middleware with `strategy`; None unless it uses the connection's IP address."""
     ((kind, options),) = middleware.items()
     source = options.get("sourceCriterion", {})
-    if kind in _ALLOW_LISTS:
+    if kind in ALLOW_LISTS:
         own = options.get("ipStrategy", {})
     elif kind == "rateLimit" or (kind == "inFlightReq" and "ipStrategy" in source):
         own = source.get("ipStrategy", {})
@@ -144,4 +143,4 @@ def _reading(middleware: Options, strategy: Options) -> Options | None:
         return None
     # Traefik ignores `ipv6Subnet` beside `excludedIPs`.
     chosen = {"ipStrategy": own | ({"depth": 1} if "ipv6Subnet" in own else strategy)}
-    return {kind: options | (chosen if kind in _ALLOW_LISTS else {"sourceCriterion": chosen})}
+    return {kind: options | (chosen if kind in ALLOW_LISTS else {"sourceCriterion": chosen})}

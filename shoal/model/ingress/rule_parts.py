@@ -5,7 +5,7 @@ The functions read `Rule.text`, in which each matcher has one spelling.
 
 import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import lru_cache
 
 Condition = str | bool
@@ -57,6 +57,22 @@ def without_matchers(rule: str, names: tuple[str, ...], *, negated_too: bool) ->
         return not is_negated if is_dropped else matcher
 
     return _rewritten(rule, decide)
+
+
+def with_client_ips(rule: str, ranges_for: Callable[[str], Sequence[str]]) -> str:
+    """Return the rule with the range of each `ClientIP` replaced by one or more others.
+
+    >>> with_client_ips("!ClientIP(`::1`)", lambda text: [text, "::2"])
+    '!(ClientIP(`::1`) || ClientIP(`::2`))'
+    """
+
+    def replaced(token: re.Match[str]) -> str:
+        if not token[0].startswith("ClientIP("):
+            return token[0]
+        matchers = [f"ClientIP(`{text}`)" for text in ranges_for(token[0].split("`")[1])]
+        return matchers[0] if len(matchers) == 1 else f"({' || '.join(matchers)})"
+
+    return _TOKEN.sub(replaced, rule)
 
 
 def _rewritten(rule: str, decide: _Decide) -> Condition:

@@ -219,6 +219,9 @@ _MIDDLEWARE: Schema = {
     "stripPrefix": {"prefixes": strings, "forceSlash": boolean},
     "stripPrefixRegex": {"regex": strings},
 }
+ALLOW_LISTS = ("ipAllowList", "ipWhiteList")
+NOBODY = "255.255.255.255/32"
+"""A range that contains no client."""
 REQUIRED = {
     "addPrefix": "prefix",
     # without it, Traefik 3.7.1 panics and never loads another configuration
