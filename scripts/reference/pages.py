@@ -3,9 +3,18 @@
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from scripts.reference import api, commands, host_toml, labels, metrics, problems, roles
+from scripts.reference import (
+    api,
+    commands,
+    consent,
+    host_toml,
+    labels,
+    metrics,
+    problems,
+    roles,
+)
 
 PAGES: Mapping[Path, Callable[[], str]] = {
     module.PAGE: module.page_text
-    for module in (api, commands, host_toml, labels, metrics, problems, roles)
+    for module in (api, commands, consent, host_toml, labels, metrics, problems, roles)
 }

@@ -218,6 +218,8 @@ def main(argv: Sequence[str] | None = None) -> int:
     del arguments.verb
     if module is None:
         parser.error("a command is required")
+    if "command_line" in arguments:
+        arguments.command_line = words
     if "program" in arguments:  # a `--` after the program name belongs to the program
         arguments.program += words[len(ours) :] if arguments.program else theirs
     elif theirs:

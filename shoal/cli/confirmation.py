@@ -3,8 +3,8 @@
 import argparse
 import os
 import sys
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.error_text import printable
@@ -19,9 +19,34 @@ def has_terminal() -> bool:
     return sys.stdin is not None and sys.stdin.isatty()
 
 
-async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
+@contextmanager
+def controlling_terminal() -> Iterator[int | None]:
+    """Yield the terminal at which a person watches this command, whose input may be a pipe.
+
+    A command in the background has none, nor one whose output and errors are both redirected.
+    """
+    terminal = None
+    if sys.stderr.isatty() or sys.stdout.isatty():
+        with suppress(OSError):  # the process has no controlling terminal
+            terminal = os.open("/dev/tty", os.O_RDWR)
+    if terminal is None:
+        yield None
+        return
+    try:
+        yield terminal if os.tcgetpgrp(terminal) == os.getpgrp() else None
+    finally:
+        os.close(terminal)
+
+
+async def confirm(
+    lines: Sequence[str], question: str = "Continue?", *, terminal: int | None = None
+) -> None:
     """Show the lines and prompt on the terminal. Raise unless the answer is yes."""
-    if (await ask(lines, f"{question} [y/N] ")).lower() not in ("y", "yes"):
+    prompt = f"{question} [y/N] "
+    answer = await (
+        ask(lines, prompt) if terminal is None else _ask_on(terminal, lines, prompt)
+    )
+    if answer.lower() not in ("y", "yes"):
         raise FailedPrecondition("cancelled")
 
 
@@ -63,9 +88,12 @@ async def confirm_warnings(warnings: Sequence[str], action: str, *, is_confirmed
 
 async def ask(lines: Sequence[str], prompt: str) -> str:
     """Show the lines and prompt on the terminal; return the answer."""
+    return await _ask_on(sys.stdin.fileno(), lines, prompt)
+
+
+async def _ask_on(terminal: int, lines: Sequence[str], prompt: str) -> str:
     text = "".join(f"{printable(line)}\n" for line in lines) + prompt
     print(text, end="", file=sys.stderr, flush=True)
-    terminal = sys.stdin.fileno()
     if not sys.stderr.isatty():  # otherwise the command would wait on an invisible prompt
         with suppress(OSError):  # the terminal may be open for reading only
             os.write(terminal, text.encode(errors="replace"))

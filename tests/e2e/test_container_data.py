@@ -74,7 +74,7 @@ def test_steps_of_the_warning_keep_the_database(notes):
     (warning,) = notes.warnings()
     _, copy, deploy, _ = warning["Actions"]
 
-    said = notes.shoal("app", "stop")
+    said = notes.shoal("app", "stop", "-y")
     assert said.index(FILE) < said.index("Stopped")
     assert notes.warnings()
     notes.run("sh", "-c", copy["Command"])

@@ -111,10 +111,13 @@ def check_manual_edits(shell: Shell) -> None:
     plan = shell.run("deploy --dry-run")
     assert plan.count("undoes an edit") == 2, plan
     assert "variable HOTFIX, set by root through the API" in plan
-    assert "No changes were made to risky" in shell.run("deploy", status=1, typed="n\n")
-    assert shell.environment() == "[HOTFIX=1]"
-    assert shell.run("deploy", typed="y\n").count("replicas, scaled to 2") == 1
+    assert shell.run("deploy").count("replicas, scaled to 2") == 1
     assert shell.environment() == "[]"
+    shell.write(volumes=["data:/moved"])
+    assert "No changes were made to risky" in shell.run("deploy", status=1, typed="n\n")
+    assert "run `shoal deploy --accept volume-detached`" in shell.run("deploy", status=1)
+    assert "No changes" in shell.run(f"rollback {APP}")
+    assert shell.run("deploy", typed="y\n").count("moves from /data to /moved") == 1
 
 
 def check_other_project(shell: Shell) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.api.apps.deploys import ask_to_confirm, roll_out
 from manager.api.apps.early_notices import EarlyNotices
 from manager.api.backend import Backend
-from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.deployer import Deployer
 from manager.apps.history.history_store import existing_history
 from manager.apps.history.rollback_choice import rollback_version
 from manager.apps.history.versions import missing_app
@@ -18,6 +18,7 @@ from manager.apps.plan.databases.findings import Mismatch
 from manager.apps.plan.databases.survey import survey_databases
 from manager.apps.plan.databases.switches import kept_copies, requesting
 from manager.apps.plan.pipeline import Pipeline
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.backup import take_over
 from manager.backup.volume_restore import restore_requests, rights
 from manager.backup.volume_restore.data_rollback import DataRollback, plan_data_rollback

@@ -150,7 +150,7 @@ class AppHandlers:
         app = call.parts["app"]
         deployer = await self._deployer()
         backend = self._backend
-        from manager.apps.commands.deployer import UnconfirmedRisks
+        from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 
         request = await call.body(DeployRequest)
         if follower := await deployer.repeated(app, request.request_id):
@@ -200,7 +200,7 @@ class AppHandlers:
         if follower := await deployer.repeated(call.parts["app"], request.request_id):
             return await roll_out(call, follower, ())
         intent = await deployer.version(call.parts["app"], request)
-        from manager.apps.commands.deployer import UnconfirmedRisks
+        from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 
         early = EarlyNotices(call)
         try:
@@ -230,8 +230,8 @@ class AppHandlers:
         app = call.parts["app"]
         deployer = await self._deployer()
         backend = self._backend
-        from manager.apps.commands.deployer import UnconfirmedRisks
         from manager.apps.commands.image_update import finish_unchanged, update_intent
+        from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 
         request = await call.body(UpdateRequest)
         if follower := await deployer.repeated(app, request.request_id):

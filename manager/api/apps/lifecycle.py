@@ -5,17 +5,18 @@ from datetime import timedelta
 
 from aiohttp import web
 
+from manager.api.apps.deploys import ask_to_confirm
 from manager.api.apps.editor.settings_rollout import lasting_stream
 from manager.api.backend import Backend
 from manager.apps.commands.data_acceptance import accept_data
-from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_of
+from manager.apps.commands.deployer import Deployer, patience_of
 from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.runs import Runs
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.container_data import restart_risks
-from manager.apps.plan.risk_confirmation import identified, unconfirmed
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
 from manager.apps.services.service_risks import canary_risks
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -48,12 +49,12 @@ class LifecycleHandlers:
         canaries = canary_risks(self._operations.memory, call.parts["app"])
         risks = await self._risks(call, request, more=canaries)
         work = Stop(self._operations, self._clock, *selection)
-        return await _run(call, work, risks, request.confirmed)
+        return await self._run(call, work, risks, request.confirmed)
 
     @handles(shoal_routes.APP_START)
     async def start(self, call: Call) -> web.StreamResponse:
         selection = await self._selection(call, await call.body(LifecycleRequest))
-        return await _run(
+        return await self._run(
             call, Start(self._operations, self._clock, *selection, restarts=False)
         )
 
@@ -64,7 +65,9 @@ class LifecycleHandlers:
         scope = await restart_scope(self._operations, call.parts["app"], request.services)
         risks = await self._risks(call, request, scope.followers)
         work = Start(self._operations, self._clock, *selection, restarts=True, scope=scope)
-        return await _run(call, work, risks, request.confirmed, await work.downtime(self._ask))
+        return await self._run(
+            call, work, risks, request.confirmed, await work.downtime(self._ask)
+        )
 
     @handles(shoal_routes.APP_SCALE)
     async def scale(self, call: Call) -> web.StreamResponse:
@@ -127,29 +130,28 @@ class LifecycleHandlers:
         followers: Iterable[str] = (),
         more: Iterable[RiskyChange] = (),
     ) -> tuple[RiskyChange, ...]:
-        """Return the risks that the request has not confirmed."""
+        """Return the risks of ending the tasks of the request's services."""
         view, app = self._operations.memory, call.parts["app"]
         named = named_services(view, app, request.services).values()
         others = filter(None, map(view.service_named, sorted(followers)))
         found = await restart_risks(view, (*named, *others), self._ask)
-        risks = identified(self._operations.sealer, app, dict.fromkeys((*more, *found)))
-        return unconfirmed(view, risks, request.confirmed)
+        return identified(self._operations.sealer, app, dict.fromkeys((*more, *found)))
 
-
-async def _run(
-    call: Call,
-    work: Start | Stop,
-    risks: tuple[RiskyChange, ...] = (),
-    confirmed: tuple[str, ...] | None = None,
-    downtime: Iterable[str] = (),
-) -> web.StreamResponse:
-    """Risks are warnings, unless the client has offered to ask its user."""
-    await work.check()
-    response, send = await lasting_stream(call)
-    if risks and confirmed is not None:
-        await send(DeployEvent(unconfirmed=risks))
+    async def _run(
+        self,
+        call: Call,
+        work: Start | Stop,
+        risks: tuple[RiskyChange, ...] = (),
+        confirmed: tuple[str, ...] | None = None,
+        downtime: Iterable[str] = (),
+    ) -> web.StreamResponse:
+        await work.check()
+        try:
+            told = require_consent(self._operations.memory, risks, confirmed)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
+        response, send = await lasting_stream(call)
+        for notice in warning_notices((*(risk.message for risk in told), *downtime)):
+            await send(DeployEvent(notice=notice))
+        await work.run(send)
         return response
-    for notice in warning_notices((*(risk.message for risk in risks), *downtime)):
-        await send(DeployEvent(notice=notice))
-    await work.run(send)
-    return response

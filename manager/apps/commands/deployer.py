@@ -46,7 +46,7 @@ from manager.apps.plan.databases.servers import may_be_postgres
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import DeployPlan, ObjectStep
-from manager.apps.plan.risk_confirmation import unconfirmed
+from manager.apps.plan.risk_confirmation import require_consent
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.plan.steps import Action
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
@@ -87,7 +87,6 @@ from shoal.model.api.apps.deploys import (
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.files.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
-from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.version_ledger import FAILED
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.apps.warnings import is_downtime, warning_notices
@@ -110,14 +109,6 @@ Announce = Callable[[str], Awaitable[None]]
 async def unheard(notice: str) -> None:
     """Discard a notice. For changes that no client follows, such as a scheduled update."""
     del notice
-
-
-class UnconfirmedRisks(Conflict):
-    """The client must confirm risky changes first. Nothing was written."""
-
-    def __init__(self, risks: tuple[RiskyChange, ...]) -> None:
-        super().__init__("; ".join(risk.message for risk in risks))
-        self.risks = risks
 
 
 class Deployer:
@@ -354,7 +345,7 @@ class Deployer:
     async def _write(
         self, intent: Intent, patience: int, announce: Announce = unheard
     ) -> Planned:
-        """Plan and write an intent. Return the plan, with its unconfirmed risks."""
+        """Plan and write an intent. Return the plan, with the risks that are left to tell."""
         planned = await self._pipeline.plan(intent)
         writer = self._operations.writer
         first = planned.plan
@@ -362,9 +353,7 @@ class Deployer:
         announced: set[str] = set()
         for _ in range(len(first.objects) + ATTEMPTS):
             plan = planned.plan
-            risks = unconfirmed(self._memory, plan.risks, intent.confirmed)
-            if risks and intent.confirmed is not None:
-                raise UnconfirmedRisks(risks)
+            risks = require_consent(self._memory, plan.risks, intent.confirmed)
             for notice in filter(is_downtime, warning_notices(plan.warnings)):
                 if notice not in announced:
                     self._check_writable(planned.target)

@@ -57,7 +57,10 @@ _NAMED = 5
 
 
 class Fixes:
-    """Changes some services of one app. With `force`, that may end a deploy or a canary."""
+    """Changes some services of one app. With `force`, that may end a deploy or a canary.
+
+    `confirmed` is as in `DeployRequest`.
+    """
 
     def __init__(
         self,
@@ -67,6 +70,7 @@ class Fixes:
         services: Sequence[Service],
         *,
         force: bool = False,
+        confirmed: tuple[str, ...] = (),
     ) -> None:
         self._operations = operations
         self._view = operations.memory
@@ -74,6 +78,7 @@ class Fixes:
         self._deployer = deployer
         self._ids = [service.id for service in services]
         self._force = force
+        self._confirmed = confirmed
         self._app = app_of(services[0].spec.labels)
         self._changes = SingleChanges(operations, clock)
 
@@ -84,7 +89,8 @@ class Fixes:
         changed = [self._changes.change(wanted, service) for service in self._services()]
         if wanted.replicas is not None and wanted == ServiceChange(replicas=wanted.replicas):
             replicas = {short_name(service.spec): wanted.replicas for service in changed}
-            await self._deployer.scale(self._app, ScaleRequest(replicas=replicas))
+            request = ScaleRequest(replicas=replicas, confirmed=self._confirmed)
+            await self._deployer.scale(self._app, request)
             return
         fix = self._intent([service.spec for service in changed])
         if wanted.password:
@@ -165,7 +171,7 @@ class Fixes:
         requests = SettingsRequests(self._operations, self._clock, self._app)
         checked = await requests.of_secrets(SecretsChange(set={key: value.encode()}))
         intent = replace(checked.intent(self._app, SECRET), canary=CanaryOptions(skip=True))
-        follower = await self._deployer.begin(intent, 0)
+        follower = await self._deployer.begin(replace(intent, confirmed=self._confirmed), 0)
         await requests.audit("secret", checked)
         await self._await_writes(follower)
 
@@ -192,6 +198,7 @@ class Fixes:
         return replace(fix_intent(view, self._app, specs, force=self._force), sources=sources)
 
     async def _roll_out(self, fix: Fix) -> None:
+        fix = replace(fix, confirmed=self._confirmed)
         await self._await_writes(await self._deployer.begin(fix, 0))
 
     async def _await_writes(self, follower: Follower) -> None:

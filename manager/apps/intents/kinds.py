@@ -43,7 +43,7 @@ class _Request(Struct, frozen=True, kw_only=True):
     Attributes:
         app: the services that the command brings, by full name, and the objects they use.
         credentials: by service, the header `X-Registry-Auth` for its image.
-        confirmed: the risky changes that the user has accepted, by ID or message.
+        confirmed: the risky changes that the user has accepted, by ID, kind or message.
         request_id: the same for each repetition of one request; empty if there is none.
         ingress_email: if not None, the rollout turns the ingress on for a first domain.
         ingress_login: the admin's registry login with which the rollout starts Traefik.

@@ -39,6 +39,16 @@ async def restart_risks(
     return (*stop_risks(view, ending), *lost)
 
 
+async def deletion_risks(
+    view: View, service: Service, scaled: ServiceSpec, ask: AskAgent
+) -> tuple[RiskyChange, ...]:
+    """Return the risks of the containers that scaling a service deletes."""
+    if most_replicas(scaled) >= most_replicas(service.spec):
+        return ()
+    found = await _data_at_risk(view, {service.id: service.spec}, ask)
+    return tuple(_risk(service.spec, _deletion(service.spec, own)) for own in found.values())
+
+
 async def removal_warnings(view: View, app: str, ask: AskAgent) -> tuple[str, ...]:
     """Return a warning for each service whose data is deleted with its containers."""
     specs: dict[str, ServiceSpec] = {s.id: s.spec for s in view.services_of_app(app)}
@@ -65,22 +75,18 @@ async def node_data_risks(view: View, node: NodeID, ask: AskAgent) -> tuple[Risk
 
 
 async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> DeployPlan:
-    """Add a warning for each service whose containers the plan replaces with data in them.
-
-    A replaced container stays for a while, so that holds up no deploy, such as one from git.
-    Deleting a container is a risky change.
-    """
+    """Add a risk for each service whose containers the plan ends with data in them."""
     steps: dict[str, tuple[ServiceStep, Service]] = {
         step.before.id: (step, step.before)
         for step in plan.services
         if step.before is not None and (_deletes_containers(step) or step.replaces_tasks)
     }
-    # The new labels count, so that the deploy that turns the warning off prints none.
+    # The new labels count, so that the deploy that ignores the files goes on.
     specs = {
         key: replace(before.spec, labels=step.spec.labels)
         for key, (step, before) in steps.items()
     }
-    warnings, risks = list(plan.warnings), list(plan.risks)
+    risks = list(plan.risks)
     for service_id, found in (await _data_at_risk(view, specs, ask)).items():
         step, _ = steps[service_id]
         if _deletes_containers(step):
@@ -90,8 +96,8 @@ async def with_container_data(view: View, plan: DeployPlan, ask: AskAgent) -> De
             )
             risks.append(_risk(step.spec, text))
         else:
-            warnings.append(_risk(step.spec, _replacement(step.spec, found)).message)
-    return replace(plan, warnings=tuple(warnings), risks=tuple(risks))
+            risks.append(_risk(step.spec, _replacement(step.spec, found)))
+    return replace(plan, risks=tuple(risks))
 
 
 def _deletes_containers(step: ServiceStep) -> bool:

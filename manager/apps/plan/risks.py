@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from manager.apps.history.edits_outside_files import edits_of, undone_edits
+from manager.apps.history.versions import running_rollout
 from manager.apps.intents.kinds import Deploy, Scale
 from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.plan.steps import Action, ServiceStep
@@ -38,7 +39,7 @@ def deploy_risks(
     changing = [step for step in steps if step.action is not Action.KEEP]
     risks, released = list[RiskyChange](), frozenset[str]()
     if deploy := target.deploy:
-        risks += _other_project(deploy) if changing or deploy.is_unbuilt else ()
+        risks += _other_project(view, deploy) if changing or deploy.is_unbuilt else ()
         risks += rename_risks(view, deploy, [step.spec for step in steps])
         risks += deploy.binds.risks
         released = deploy.binds.released
@@ -53,8 +54,13 @@ def deploy_risks(
             continue
         risks += _shared_with_others(step, writers)
         if old is not None:
-            risks += service_risks(view, old, step.spec)
-            risks += device_risks(old.spec, step.spec)
+            own = (*service_risks(view, old, step.spec), *device_risks(old.spec, step.spec))
+            # A rollback asks for the earlier mounts, and named storage keeps its data.
+            is_asked = bool(target.restores) and all(s.source for s in mounts.values())
+            risks += (
+                replace(risk, only_tells=is_asked and risk.kind == RiskKind.VOLUME_DETACHED)
+                for risk in own
+            )
             risks += _image_change(
                 target, old.spec, step.spec, _kept(view, target, old, mounts)
             )
@@ -63,7 +69,20 @@ def deploy_risks(
         risks += canary_risks(view, app)
     removed = [s.before for s in steps if s.before and s.action is Action.REMOVE]
     risks += stop_risks(view, view.services_of_app(app) if target.intent.swap else removed)
-    return tuple(dict.fromkeys(risks))
+    return tuple(dict.fromkeys(_for_correction(view, target, risk) for risk in risks))
+
+
+def _for_correction(view: View, target: Target, risk: RiskyChange) -> RiskyChange:
+    """Let a release replace built code whose rollout has ended without its task being ready."""
+    app = target.app.name
+    if risk.kind != RiskKind.MIGRATION_ENDED or not (target.deploy or target.restores):
+        return risk
+    built = f"{service_key(built_image_name(app, risk.service))}:latest"
+    is_built = any(
+        service_key(image_of(service.spec).partition("@")[0]) == built
+        for service in view.services_of_app(app)
+    )
+    return replace(risk, only_tells=is_built and running_rollout(view, app) is None)
 
 
 def _kept(
@@ -85,11 +104,13 @@ def _without_volumes(service: Service, volumes: frozenset[str]) -> Service:
     return replace(service, spec=with_mounts(service.spec, mounts))
 
 
-def _other_project(deploy: Deploy) -> Iterator[RiskyChange]:
+def _other_project(view: View, deploy: Deploy) -> Iterator[RiskyChange]:
     new, old = deploy.origin, deploy.previous_origin
     if new is not None and old is not None and not new.is_same_project(old):
+        services = view.services_of_app(deploy.app.name)
         yield RiskyChange(
             kind=RiskKind.OTHER_PROJECT,
+            only_tells=not any(data_mounts(s.spec, adopted_paths(view, s)) for s in services),
             service="",
             message=(
                 f"app {deploy.app.name} was last deployed from {old.description}, and this"
@@ -165,6 +186,8 @@ def _removal(
         if step.action is not Action.REMOVE
         for mount in data_mounts(step.spec).items()
     }
+    # A new service with a volume at the same path is probably this one under another name.
+    succeeded = {p for s in steps if s.action is Action.CREATE for p in data_mounts(s.spec)}
     for path, storage in mounts.items():
         if path in written:
             text = (
@@ -180,7 +203,8 @@ def _removal(
             )
         else:
             continue
-        yield service_risk(RiskKind.VOLUME_DETACHED, spec, text)
+        is_kept = bool(storage.source) and path not in succeeded
+        yield service_risk(RiskKind.VOLUME_DETACHED, spec, text, only_tells=is_kept)
 
 
 def _lost_domains(

@@ -144,7 +144,9 @@ def root_risks(root: Root) -> Iterator[RiskyChange]:
         )
         yield service_risk(RiskKind.VOLUME_SHARED, root.service, text)
     if not root.keeps_data and (text := _untracked_risk(root, name)):
-        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+        # Files that the folder has are what the owner deploys. Only their absence stops.
+        has_files = root.untracked is not None and bool(root.untracked.files)
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text, only_tells=has_files)
 
 
 def _untracked_risk(root: Root, volume: str) -> str:

@@ -50,7 +50,7 @@ def edit_risks(root: Root) -> Iterator[RiskyChange]:
             " track that, so check that it is not a development copy. What the app has written"
             " there is kept"
         )
-        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text, only_tells=True)
 
 
 def unsent_warnings(

@@ -6,10 +6,11 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.image_update import FailedLookups, update_intent
 from manager.apps.history.versions import followed_version
 from manager.apps.intents.kinds import UpdateImages
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.automation.scheduled_updates.decider import decide, ended, must_wait, narrowed
 from manager.backup.volumes.rollout_backups import why_no_backup
 from manager.operations.operations import Operations

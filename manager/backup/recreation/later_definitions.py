@@ -31,6 +31,7 @@ from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.risks import RiskKind
 from shoal.model.backups.recreation import LaterApps, LaterDefinition
 from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.changes import Change, Group
@@ -157,7 +158,9 @@ class LaterDefinitions:
         await self._deployer.check(intent, removing())  # a refusal must leave the app as it is
         await self._write(removing)
         await store_secrets(operations, definition, self._now())
-        await self._deployer.begin(replace(intent, request_id=request_id), 0)
+        # The admin has asked for this definition, and the app that it replaces is gone already.
+        intent = replace(intent, request_id=request_id, confirmed=tuple(RiskKind))
+        await self._deployer.begin(intent, 0)
 
     async def _write(self, decide: Callable[[], Iterable[Change]]) -> None:
         reason = "a later backup has a newer definition"

@@ -9,7 +9,7 @@ from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
 from shoal.cli.apps.targets import find_target, qualified_name, reads_of_target, target_name
 from shoal.cli.apps.tasks.run_removal import find_run, remove_run, runs_read
 from shoal.cli.client.api import Client
-from shoal.cli.confirmation import add_yes_argument
+from shoal.cli.consent import NO_CONSENT, add_consent_arguments, consent_of
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api.apps.lifecycle import LifecycleRequest
 from shoal.model.api.routes.route import Route
@@ -32,7 +32,7 @@ def add_commands(commands: Subcommands) -> None:
                 "It also ends a one-off task, by the name that 'shoal run -d' prints."
             )
         if route is not APP_START:
-            add_yes_argument(parser)
+            add_consent_arguments(parser)
         add_progress_arguments(parser)
         set_action(parser, partial(_main, route, title))
 
@@ -56,7 +56,9 @@ async def _main(route: Route, title: str, client: Client, arguments: argparse.Na
         if run is not None:
             return await remove_run(client, run, arguments.timeout)
     app, services = await selected_services(client, arguments)
-    rollout = RolloutClient(client, app, yes=route is APP_START or arguments.yes)
+    rollout = RolloutClient(
+        client, app, NO_CONSENT if route is APP_START else consent_of(arguments)
+    )
     request = LifecycleRequest(services=services, timeout=arguments.timeout)
     return await roll_out(rollout, route, request, f"{title} {app}", arguments.progress)
 

@@ -17,6 +17,7 @@ from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments, add_ski
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import confirm_plan
+from shoal.cli.consent import consent_of
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps.deploys import (
     DataRollbackPlan,
@@ -67,7 +68,7 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
     if await is_version(client, arguments):
         arguments.app, arguments.version = None, version_number(arguments.app)
     app = await named_app(client, arguments, arguments.app)
-    rollout = RolloutClient(client, app, yes=arguments.yes)
+    rollout = RolloutClient(client, app, consent_of(arguments))
     return await report(rollout, _roll_back(rollout, arguments))
 
 

@@ -4,7 +4,7 @@ import argparse
 import asyncio
 import math
 import os
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing, contextmanager
 from functools import partial
 
@@ -18,7 +18,7 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
-from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.consent import NO_CONSENT, Consent, add_consent_arguments, ask_for_consent
 from shoal.cli.subcommands import seconds
 from shoal.common.deploy_checks.https import await_certificates
 from shoal.common.deploy_checks.verification import prepare_routing
@@ -72,7 +72,7 @@ def add_backup_arguments(parser: argparse.ArgumentParser, no_backup_help: str) -
 
 
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
-    add_yes_argument(parser)
+    add_consent_arguments(parser)
     add_progress_arguments(parser)
 
 
@@ -107,7 +107,7 @@ class RolloutClient:
 
     login_advice = "`shoal registry login {registry} --username USER`"
 
-    def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
+    def __init__(self, client: Client, app: str, consent: Consent = NO_CONSENT) -> None:
         self.client = client
         self.app = app
         self.has_begun = False
@@ -116,9 +116,9 @@ class RolloutClient:
         self.warnings: list[str] = []
         self.outcome: Verdict | ClusterError = Unavailable("the rollout has not ended")
         self.request_id = ""
-        self.confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
+        self.confirmed: tuple[str, ...] = ()
+        self._consent = consent
         self._seen: set[Progress] = set()
-        self._warned: set[str] = set()
         self._follower = Follower()
         self._is_asking = False
 
@@ -168,13 +168,19 @@ class RolloutClient:
             return await follower.repeat(step)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
-        """Ask the user to confirm new risky changes, if prompting is enabled."""
-        if self.confirmed is None:
-            return
-        if new := [risk for risk in risks if not risk.is_among(self.confirmed)]:
-            with display.paused():
-                await confirm([risk.warning for risk in new])
-            self.confirmed += tuple(risk.confirmation for risk in new)
+        """Confirm the new risky changes, or raise if one lacks consent."""
+        new = [risk for risk in risks if not risk.is_among(self.confirmed)]
+        if lacking := [risk for risk in new if not self._consent.covers(risk)]:
+            await self._ask(lacking, display)
+        for risk in new:
+            current_result().warnings.append(warning_of(risk.warning))
+            if risk not in lacking:
+                display.note(risk.warning)
+        self.confirmed += tuple(risk.confirmation for risk in new)
+
+    async def _ask(self, risks: Sequence[RiskyChange], display: Display) -> None:
+        with display.paused():
+            await ask_for_consent(risks, self._consent)
 
     @contextmanager
     def _following(self, display: Display) -> Iterator[Follower]:
@@ -192,14 +198,6 @@ class RolloutClient:
             raise
 
     async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
-        if route is APP_SCALE and self.confirmed is None:
-            # Nobody is asked, but the risks are printed before the replicas change.
-            last = await self._send(route, replace(request, confirmed=()), display)
-            if last.verdict is not None:
-                return last.verdict
-            for risk in last.unconfirmed:
-                self._warned.add(risk.warning)
-                display.note(risk.warning)
         for rounds_left in reversed(range(MAX_CONFIRMATIONS + 1)):
             if "confirmed" in request.__struct_fields__:
                 request = replace(request, confirmed=self.confirmed)
@@ -242,7 +240,7 @@ class RolloutClient:
                     display.note(event.notice)
                 elif is_warning(event.notice) and route not in _WARN_FIRST:
                     self.warnings.append(event.notice)
-                elif event.notice and event.notice not in self._warned:
+                elif event.notice:
                     display.note(event.notice)
         raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 

@@ -7,6 +7,7 @@ from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_service, target_name
 from shoal.cli.client.api import Client
+from shoal.cli.consent import consent_of
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.api.routes.shoal_routes import APP_SCALE
@@ -53,6 +54,6 @@ async def _scale(client: Client, arguments: argparse.Namespace) -> int:
     [(app, counts)] = apps.items()
     replicas = {name: count for name, count in counts.items() if count is not None}
     auto = tuple(name for name in counts if name not in replicas)
-    rollout = RolloutClient(client, app, yes=arguments.yes)
+    rollout = RolloutClient(client, app, consent_of(arguments))
     request = ScaleRequest(replicas=replicas, auto=auto, timeout=arguments.timeout)
     return await roll_out(rollout, APP_SCALE, request, f"Scaling {app}", arguments.progress)

@@ -16,6 +16,7 @@ from shoal.cli.apps.rollout import (
 )
 from shoal.cli.apps.targets import app_status
 from shoal.cli.client.api import Client
+from shoal.cli.consent import consent_of
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps.deploys import Plan, UpdateRequest
 from shoal.model.api.routes.shoal_routes import APP_PLAN_UPDATE, APP_UPDATE
@@ -48,5 +49,5 @@ async def _main(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.dry_run:
         plan = await client.call("POST", APP_PLAN_UPDATE.path(app=app), Plan, body=request)
         return report_plan(app, plan, "This was a dry run: nothing was changed.")
-    rollout = RolloutClient(client, app, yes=arguments.yes)
+    rollout = RolloutClient(client, app, consent_of(arguments))
     return await roll_out(rollout, APP_UPDATE, request, f"Updating {app}", arguments.progress)

@@ -70,7 +70,7 @@ async def restore_with_definition(client: Client, arguments: argparse.Namespace)
     deploy = await Follower().repeat(
         lambda: client.call("POST", path, DefinitionDeploy, body=request)
     )
-    rollout = RolloutClient(client, app, yes=True)
+    rollout = RolloutClient(client, app)
     rollout.creates_app = True
     rollout.has_begun = True
     if await report(rollout, _roll_out(rollout)):

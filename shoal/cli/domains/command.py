@@ -12,6 +12,7 @@ from shoal.cli.apps.targets import app_status, service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import Follower
+from shoal.cli.consent import consent_of
 from shoal.cli.domains.listing import print_domains
 from shoal.cli.subcommands import add_command, add_subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json
@@ -88,7 +89,7 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 async def _send(
     client: Client, app: str, change: DomainChange, arguments: argparse.Namespace
 ) -> int:
-    rollout = RolloutClient(client, app, yes=arguments.yes)
+    rollout = RolloutClient(client, app, consent_of(arguments))
     return await roll_out(rollout, DOMAIN_CHANGE, change, f"Updating {app}", arguments.progress)
 
 

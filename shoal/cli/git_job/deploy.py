@@ -2,7 +2,7 @@
 
 import argparse
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,8 @@ from shoal.cli.git_job.fetch import check_out, file_objects
 from shoal.cli.git_job.inputs import inputs_digest
 from shoal.common.error_text import printable
 from shoal.model.access.token_format import parse_token
-from shoal.model.apps.risks import RiskKind, RiskyChange
+from shoal.model.apps.consent import needs_consent
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.compose.interpolation import MissingVariable
 from shoal.model.errors import (
     ClusterError,
@@ -91,30 +92,26 @@ class _RisksFound(FailedPrecondition):
 
 
 class _Rollout(RolloutClient):
-    """Asks nobody: a risky change that is not confirmed stops the deploy.
-
-    The end of a task that is not ready is only a warning, because a commit may correct it.
-    """
+    """Asks nobody: a risky change that needs consent stops the deploy."""
 
     def __init__(self, client: Client, app: str, work: DeployCommit) -> None:
         super().__init__(client, app)
         self.request_id = work.request_id
         self.login_advice = _login_advice(work)
-        self.confirmed: tuple[str, ...] = work.confirmed
+        self.confirmed = work.confirmed
         self.risks: dict[str, RiskyChange] = {}
 
     @override
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
+        found = tuple(risks)
+        self.risks |= {risk.confirmation: risk for risk in found if needs_consent(risk)}
+        await super().confirm_risks(found, display)
+
+    @override
+    async def _ask(self, risks: Sequence[RiskyChange], display: Display) -> None:
         for risk in risks:
-            if risk.kind != RiskKind.MIGRATION_ENDED:
-                self.risks[risk.confirmation] = risk
-            elif not risk.is_among(self.confirmed):
-                display.note(risk.warning)
-                self.confirmed += (risk.confirmation,)
-        if new := [risk for risk in self.risks.values() if not risk.is_among(self.confirmed)]:
-            for risk in new:
-                display.note(risk.warning)
-            raise _RisksFound("risky changes wait for an admin's confirmation")
+            display.note(risk.warning)
+        raise _RisksFound("risky changes wait for an admin's confirmation")
 
     def result(self) -> GitResult | ClusterError:
         if isinstance(self.outcome, _RisksFound):

@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
-from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.consent import add_consent_arguments, ask_for_consent, consent_of
 from shoal.cli.node.drain_wait import DrainWait, stop_seconds
 from shoal.cli.subcommands import Subcommands, add_command, seconds, set_action
 from shoal.cli.tables import print_table
@@ -40,7 +41,7 @@ def add_commands(commands: Subcommands) -> None:
         help="wait at most this long, such as 90s (default with --wait: 10m, plus the"
         " tasks' time to stop)",
     )
-    add_yes_argument(drain)
+    add_consent_arguments(drain)
     activate = add_command(commands, "activate", "let a node accept tasks again")
     for command, action in ((drain, _drain), (activate, _activate)):
         command.add_argument("node", metavar="NODE", help="node name or ID")
@@ -57,12 +58,7 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     node = await inspect_node(client, arguments.node)
     if node.manager_status and (note := quorum_note(node, await list_nodes(client))):
         print(note, file=sys.stderr)
-    warnings = [risk.warning for risk in forecast.risks]
-    if warnings and has_terminal() and not (arguments.yes or arguments.dry_run):
-        await confirm(warnings)
-    else:
-        for warning in warnings:
-            print(printable(warning), file=sys.stderr)
+    await _confirm_risks(forecast, arguments)
     if arguments.dry_run:
         print("This was a dry run: nothing was changed.")
         return 0
@@ -85,6 +81,19 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
             )
         print(printable(f"Drained {node.name}: its tasks run on other nodes{rest}."))
     return 0
+
+
+async def _confirm_risks(forecast: HostForecast, arguments: argparse.Namespace) -> None:
+    """Ask a person about all risks. A script stops only for those that need consent."""
+    warnings, consent = [risk.warning for risk in forecast.risks], consent_of(arguments)
+    if warnings and has_terminal() and not (arguments.yes or arguments.dry_run):
+        await confirm(warnings)
+        return
+    lacking = [risk for risk in forecast.risks if not consent.covers(risk)]
+    if lacking and not arguments.dry_run:
+        await ask_for_consent(lacking, consent)
+    for warning in warnings:
+        print(printable(warning), file=sys.stderr)
 
 
 def quorum_note(manager: Node, nodes: Sequence[Node]) -> str:

@@ -14,7 +14,7 @@ from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
 from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
-from shoal.cli.confirmation import add_yes_argument, confirm_warnings, has_terminal
+from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
 from shoal.cli.node.drain_wait import Task, stop_seconds
 from shoal.cli.node.roles import find_nodes, remaining_manager
@@ -60,10 +60,7 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
         forecasts = await drain_forecasts(cluster, nodes, searches=True)
         losses = await _losses(cluster, nodes, forecasts)
         cautions = _cautions(forecasts)
-        if losses or has_terminal():
-            await confirm_warnings([*cautions, *losses], "remove", is_confirmed=arguments.yes)
-        else:  # as in a drain, these alone do not stop a script
-            await confirm_warnings(cautions, "remove", is_confirmed=True)
+        await confirm_warnings([*cautions, *losses], "remove", is_confirmed=arguments.yes)
         for node in nodes:  # first, because the cluster may refuse it
             if node.is_manager or not node.has_its_role:
                 print(f"Demoting {node.name}.", flush=True)

@@ -13,6 +13,7 @@ from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.consent import consent_of
 from shoal.cli.subcommands import Subcommands, add_command, add_subcommands
 from shoal.model.api.apps.settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.api.routes.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
@@ -75,7 +76,8 @@ async def send_change(client: Client, arguments: argparse.Namespace) -> int:
         canary=arguments.canary,
     )
     route = VARIABLES_CHANGE if isinstance(change, VariablesChange) else SECRETS_CHANGE
-    rollout = RolloutClient(client, app, yes=arguments.yes)
+    consent = consent_of(arguments)._replace(command=())  # the line may hold secret values
+    rollout = RolloutClient(client, app, consent)
     return await roll_out(rollout, route, change, f"Updating {app}", arguments.progress)
 
 

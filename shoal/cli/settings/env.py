@@ -99,6 +99,8 @@ def _add_copy_command(commands: Subcommands) -> None:
         timeout=0,
         canary=CanaryOptions(),
         yes=False,
+        accept=(),
+        command_line=(),
         progress="auto",
     )
 

@@ -36,11 +36,11 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "The service starts without its data, and writes new data elsewhere.",
     ),
     RiskKind.OUTSIDE_VOLUMES: _stops(
-        "A container with data outside its volumes is removed, stopped or restarted.",
+        "A container with data outside its volumes is replaced, stopped or removed.",
         "Those files are lost.",
     ),
     RiskKind.UNTRACKED_FILES: _stops(
-        "Files or values that Git does not track are replaced or left out.",
+        "Files or values that Git does not track are deleted or left out.",
         "The repository cannot bring them back.",
     ),
     RiskKind.DATABASE_VERSION: _stops(
@@ -67,9 +67,9 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "A service gets a variable that only admins may read.",
         "Deployers can read it from then on.",
     ),
-    RiskKind.LIVE_BEFORE_PROMOTION: _stops(
+    RiskKind.LIVE_BEFORE_PROMOTION: _tells(
         "A part of a canary or preview deploy takes effect before `shoal promote`.",
-        "`shoal abort` may not undo it.",
+        "The project asks for that change, and the canary needs it.",
     ),
     RiskKind.IMAGE_CHANGED: _tells(
         "A service with data gets an earlier image, or the new image of its tag.",
@@ -98,4 +98,4 @@ _TELLING = frozenset(kind.value for kind, rule in CONSENT.items() if not rule.st
 
 def needs_consent(risk: RiskyChange) -> bool:
     """Whether the risk stops a request. A kind of a later release does."""
-    return risk.kind not in _TELLING
+    return not risk.only_tells and risk.kind not in _TELLING

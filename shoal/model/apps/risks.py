@@ -1,7 +1,7 @@
 """Risky changes: valid changes that may lose, share or swap data, or undo an edit. Pure.
 
-Managers compute them. Plans, previews and forecasts list them, and clients ask for
-confirmation.
+Managers compute them. Plans, previews and forecasts list them, and `consent` says which of
+them stop a request.
 """
 
 import posixpath
@@ -54,6 +54,8 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
         message: what would happen, and how to avoid it. It never contains secret values.
         id: what a client sends to confirm it; it changes with the risk. Empty in a forecast
             that needs no confirmation.
+        only_tells: it needs no consent although its kind does, because the owner has plainly
+            asked for it, or no data is at stake.
     """
 
     kind: str
@@ -61,6 +63,7 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
     message: str
     # COMPAT(stored 0.5): Empty in the waiting risks of a git branch from before 0.6.
     id: str = ""
+    only_tells: bool = False
 
     @property
     def confirmation(self) -> str:
@@ -77,9 +80,12 @@ class RiskyChange(FullJSON, frozen=True, kw_only=True):
         return f"warning: {self.message}"
 
 
-def service_risk(kind: RiskKind, spec: ServiceSpec, text: str) -> RiskyChange:
+def service_risk(
+    kind: RiskKind, spec: ServiceSpec, text: str, *, only_tells: bool = False
+) -> RiskyChange:
     name = short_name(spec)
-    return RiskyChange(kind=kind, service=name, message=f"service {name}: {text}")
+    message = f"service {name}: {text}"
+    return RiskyChange(kind=kind, service=name, message=message, only_tells=only_tells)
 
 
 def update_risks(

@@ -72,7 +72,9 @@ async def test_deployer_can_update_but_not_reroute_a_shared_domain(port: Port) -
 async def test_deployers_see_no_volume_driver_options(port: Port) -> None:
     spec = named("shop_web", {APP: "shop"}, Mounts=MOUNTS, Env=["MODE=visible"])
     await port.as_root("POST /services/create", spec)
-    await port.as_root("POST /shoal/v1/services/shop_web/change", {"Replicas": 2})
+    await port.as_root(
+        "POST /shoal/v1/services/shop_web/change?confirmed=volume-shared", {"Replicas": 2}
+    )
     deployer, admin = await port.certificate("deployer"), await port.certificate("admin")
     for path in (
         "/services",

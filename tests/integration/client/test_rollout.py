@@ -9,7 +9,7 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from shoal.cli.apps import rollout as rollout_module
+from shoal.cli import consent
 from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.apps.report import report
@@ -160,11 +160,11 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The lines of a terminal whose user accepts every risk."""
     lines: list[str] = []
 
-    async def confirm(shown: list[str]) -> None:
+    async def confirm(shown: list[str], terminal: None) -> None:
         lines.extend(shown)
 
-    monkeypatch.setattr(rollout_module, "has_terminal", lambda: True)
-    monkeypatch.setattr(rollout_module, "confirm", confirm)
+    monkeypatch.setattr(consent, "has_terminal", lambda: True)
+    monkeypatch.setattr(consent, "confirm", confirm)
     return lines
 
 
@@ -192,12 +192,13 @@ async def test_git_job_accepts_only_the_risk_whose_id_is_confirmed(client: Clien
         await rollout.confirm_risks(risky("2e").unconfirmed, PlainDisplay())
 
 
-async def test_git_job_takes_over_from_a_task_that_is_not_ready(
+async def test_git_job_goes_on_after_a_risk_that_is_only_told(
     client: Client, capsys: pytest.CaptureFixture[str]
 ) -> None:
     work = DeployCommit(app="shop", branch="", commit="", token="", request_id="")
     rollout = JobRollout(client, "shop", work)
     risk = RiskyChange(kind=RiskKind.MIGRATION_ENDED, service="db", message="migrates", id="3d")
+    risk = replace(risk, only_tells=True)
     await rollout.confirm_risks([risk], PlainDisplay())
     assert rollout.confirmed == ("3d",)
     assert "warning: migrates" in "".join(capsys.readouterr())
@@ -224,16 +225,15 @@ async def test_scale_warns_before_it_is_carried_out(
 
     async def scale(call: Call) -> web.StreamResponse:
         request, stream = await call.body(ScaleRequest), await call.stream("application/json")
-        if request.confirmed is not None:
+        if not request.confirmed:
             await stream.json(DeployEvent(unconfirmed=(risk,)))
             return stream.response
         printed_before.append(capsys.readouterr().err)
-        await stream.json(DeployEvent(notice=risk.warning))
         await stream.json(DeployEvent(verdict=verdict))
         return stream.response
 
     router.add("POST", APP_SCALE.path(app="shop"), scale)
-    rollout = RolloutClient(client, "shop", yes=True)
+    rollout = RolloutClient(client, "shop", consent.Consent(yes=True))
     assert await report(rollout, rollout.follow(APP_SCALE, ScaleRequest(), PlainDisplay())) == 0
     assert printed_before == ["warning: they share files\n"]
     assert "warning" not in capsys.readouterr().err

@@ -15,6 +15,7 @@ from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.api.apps.settings import SecretsChange, Setting, VariablesChange
 from shoal.model.apps.records import ProjectOrigin
+from tests.doubles.consent import with_yes
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 
 ORIGIN = ProjectOrigin(directory="/home/me/shop", repository="example.com/shop")
@@ -79,14 +80,16 @@ class SettingsApp:
         async def send(event: DeployEvent) -> None:
             events.append(event)
 
-        rollout = SettingsRollout(
-            self.operations,
-            self.deployer,
-            checked.intent(self.name, SECRET if is_secret else VARIABLE),
-            request,
-        )
-        await rollout.begin()
-        await rollout.run(send)
+        async def announce(notice: str) -> None:
+            await send(DeployEvent(notice=notice))
+
+        async def begin(options: VariablesChange | SecretsChange) -> SettingsRollout:
+            intent = checked.intent(self.name, SECRET if is_secret else VARIABLE)
+            rollout = SettingsRollout(self.operations, self.deployer, intent, options)
+            await rollout.begin()
+            return rollout
+
+        await (await with_yes(begin, request, announce)).run(send)
         self.notices = "\n".join(event.notice for event in events if event.notice)
         return events[-1].verdict
 

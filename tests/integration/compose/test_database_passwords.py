@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.apps.editor.compose_files import SourceHandlers
-from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.plan.pipeline import Pipeline
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.apps.services import Source
@@ -42,7 +42,7 @@ FROM_SECRET = database("POSTGRES_PASSWORD_FILE: /run/secrets/pw", more=", secret
         (VariablesChange(unset=("PW",)), "POSTGRES_PASSWORD is removed or empty"),
     ],
 )
-def test_change_of_a_variable_asks_and_without_a_terminal_warns(change, words: str) -> None:
+def test_change_of_a_variable_needs_consent(change, words: str) -> None:
     async def test(app: SettingsApp) -> None:
         await app.set(PW="hush-old")
         await app.deploy(FROM_VARIABLE)

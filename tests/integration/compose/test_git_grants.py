@@ -70,7 +70,8 @@ class Source(SettingsApp):
         with acting_as(self.job):
             project = await self.load({"compose.yaml": text, **files})
         body = {"Document": project.document, "Files": project.files, "Origin": ORIGIN}
-        body |= {"Written": project.written, "Variables": project.variables, "Confirmed": None}
+        body |= {"Written": project.written, "Variables": project.variables}
+        body |= {"Confirmed": ["volume-detached"]}  # some commits drop a granted volume
         self.git.git.push(lambda: body, branch)
         await self.git.wake()
         await asyncio.sleep(50)

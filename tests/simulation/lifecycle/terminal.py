@@ -16,6 +16,7 @@ from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.apps.deploys import DeployEvent, DeployRequest, Verdict
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from tests.simulation.lifecycle.project import APP, File, compose
@@ -108,7 +109,7 @@ class Terminal:
         """Show a request's events. As the CLI does, repeat any request but a restart."""
         for attempts_left in reversed(range(1 if path == "restart" else _ATTEMPTS)):
             try:
-                return await self._stream(_request("POST", f"{APP_PATH}/{path}", body))
+                return await self._with_yes(f"{APP_PATH}/{path}", body)
             except ClusterError as error:
                 if not isinstance(error, Unavailable) or not attempts_left:
                     return self.exit(1, str(error))
@@ -116,11 +117,23 @@ class Terminal:
                 await asyncio.sleep(_RETRY_SECONDS)
         return None
 
-    async def _stream(self, request: Request) -> None:
+    async def _with_yes(self, path: str, body: dict) -> None:
+        """Show and accept each risky change, as `--yes` does."""
+        confirmed: list[str] = []
+        while risks := await self._stream(
+            _request("POST", path, body | {"Confirmed": confirmed})
+        ):
+            for risk in risks:
+                self.show(risk.warning)
+                confirmed.append(risk.id)
+
+    async def _stream(self, request: Request) -> tuple[RiskyChange, ...] | None:
         async with self._client().send(request) as response:
             await response.raise_for_status()
             async for line in response.lines():
                 event = msgspec.json.decode(line, type=DeployEvent)
+                if event.unconfirmed:
+                    return event.unconfirmed
                 if event.verdict is not None:
                     return self._end(event.verdict)
                 if (progress := event.progress) is not None:

@@ -19,6 +19,7 @@ from shoal.model.assignment import AssignedTask
 from shoal.model.canary.records import Canary
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
+from tests.doubles.consent import begin_with_yes
 from tests.doubles.fake_controller import Behaviour
 from tests.polling import until
 from tests.simulation.managers import Manager
@@ -133,8 +134,8 @@ class Developer:
         async def command(manager: Manager, send: Send) -> None:
             deployer = _deployer(manager)
             follower = await deployer.repeated(self.app, request.request_id)
-            follower = follower or await deployer.begin(
-                await deployer.project(self.app, request), 0
+            follower = follower or await begin_with_yes(
+                deployer, await deployer.project(self.app, request)
             )
             await follower.run(send)
 
@@ -153,7 +154,7 @@ class Developer:
         async def command(manager: Manager, send: Send) -> None:
             deployer = _deployer(manager)
             target = await deployer.version(self.app, RollbackRequest())
-            await (await deployer.begin(target, 0)).run(send)
+            await (await begin_with_yes(deployer, target)).run(send)
 
         return await self._run("rollback", command, patience)
 

@@ -11,7 +11,7 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.api.apps.deploys import roll_out
+from manager.api.apps.deploys import ask_to_confirm, roll_out
 from manager.api.apps.early_notices import EarlyNotices
 from manager.api.apps.editor.verdicts import timeout_of
 from manager.api.backend import Backend
@@ -28,6 +28,7 @@ from manager.apps.history.versions import missing_app, stored_versions
 from manager.apps.intents.kinds import Edit, Rollback
 from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.preview import difference, ingress_notices, preview
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.values import restored_spec
@@ -154,10 +155,14 @@ class SourceHandlers:
         request = await call.body(AppEdit)
         _, edit = await self._edited(call, request)
         timeout = timeout_of(call)
-        intent = replace(edit.intent, ingress_email="", canary=request.canary)
+        intent = replace(
+            edit.intent, ingress_email="", canary=request.canary, confirmed=request.confirmed
+        )
         early = EarlyNotices(call)
         try:
             rollout = await self._deployer.begin(intent, timeout, early.announce)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks, early)
         except ClusterError as error:
             return await early.refuse(error)
         return await roll_out(call, rollout, edit.intent.app.notices, early=early)

@@ -5,6 +5,7 @@ import asyncio
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.api.apps.deploys import ask_to_confirm
 from manager.api.apps.editor.settings_rollout import lasting_stream
 from manager.api.apps.editor.verdicts import check_email
 from manager.api.backend import Backend
@@ -15,6 +16,7 @@ from manager.apps.files.pasted_project import PastedProject, read_pasted
 from manager.apps.history.settings import read_settings
 from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.preview import ingress_notices
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.new_apps import NewApp, NewAppPreview
@@ -64,7 +66,11 @@ class NewAppHandlers:
         project = await self._project(app, request)
         intent = await self._intent(app, project, request)
         self._check_unused(app)  # finding the images took time
-        rollout = await self._deployer.begin(intent, request.timeout)
+        intent = replace(intent, confirmed=request.confirmed)
+        try:
+            rollout = await self._deployer.begin(intent, request.timeout)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
         response, send = await lasting_stream(call, intent.app.notices)
         await rollout.run(send)
         return response

@@ -1,6 +1,7 @@
 """`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.commands`."""
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 
 from aiohttp import web
@@ -9,13 +10,16 @@ from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
+from manager.apps.plan.container_data import deletion_risks, restart_risks
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
 from manager.apps.services.service_risks import service_risks
 from manager.operations.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.services import SecretChange, ServiceChange
 from shoal.model.api.routes import shoal_routes
-from shoal.model.errors import InvalidArgument
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -29,6 +33,7 @@ class ChangeHandlers:
     def __init__(self, backend: Backend) -> None:
         self._operations = backend.operations
         self._clock = backend.clock
+        self._ask = backend.ask_agent
         self._changes = SingleChanges(backend.operations, backend.clock)
         self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
 
@@ -48,6 +53,8 @@ class ChangeHandlers:
 
     @handles(shoal_routes.SERVICE_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:
+        view, services = self._operations.memory, await self._named(call)
+        self._require_consent(call, await restart_risks(view, services, self._ask))
         return await self._write(call, self._changes.restart, "restarted", Fixes.restart)
 
     @handles(shoal_routes.SERVICE_CHANGE)
@@ -71,7 +78,9 @@ class ChangeHandlers:
         await self._operations.barrier.wait()
         service = find_service(self._operations.memory, call.parts["id"])
         scaled = self._changes.change(ServiceChange(replicas=replicas), service)
-        return call.json(service_risks(self._operations.memory, service, scaled.spec))
+        view = self._operations.memory
+        lost = await deletion_risks(view, service, scaled.spec, self._ask)
+        return call.json([*service_risks(view, service, scaled.spec), *lost])
 
     @handles(shoal_routes.SERVICE_SET_SECRET)
     async def secret(self, call: Call) -> web.StreamResponse:
@@ -83,7 +92,8 @@ class ChangeHandlers:
         for group in groups.values():
             app = self._fixes(call, group)
             if key := app.stored_secret(wanted.name):
-                await app.set_secret(key, wanted.value)
+                with _naming_parameters():
+                    await app.set_secret(key, wanted.value)
             else:
                 app.check_may_edit()  # before a secret is created for it
                 left += group
@@ -107,8 +117,20 @@ class ChangeHandlers:
         return groups
 
     def _fixes(self, call: Call, services: Sequence[Service]) -> Fixes:
-        force = call.flag("force")
-        return Fixes(self._operations, self._clock, self._deployer, services, force=force)
+        return Fixes(
+            self._operations,
+            self._clock,
+            self._deployer,
+            services,
+            force=call.flag("force"),
+            confirmed=tuple(call.texts("confirmed")),
+        )
+
+    def _require_consent(self, call: Call, risks: Iterable[RiskyChange]) -> None:
+        """Check a change that no plan of an app covers."""
+        found = identified(self._operations.sealer, "", risks)
+        with _naming_parameters():
+            require_consent(self._operations.memory, found, call.texts("confirmed"))
 
     async def _write(
         self, call: Call, change: Decide, done: str, in_app: _InApp
@@ -122,7 +144,22 @@ class ChangeHandlers:
         """Run `in_app` once for each app, and then write `change` for services of no app."""
         groups = self._by_app(services)
         standalone = groups.pop("", ())
+        view = self._operations.memory
+        self._require_consent(
+            call, (r for own in standalone for r in service_risks(view, own, change(own).spec))
+        )
         for group in groups.values():
-            await in_app(self._fixes(call, group))
+            with _naming_parameters():
+                await in_app(self._fixes(call, group))
         for service in standalone:
             await self._changes.write(service, change, done)
+
+
+@contextmanager
+def _naming_parameters() -> Iterator[None]:
+    """Say in a refusal for lack of consent how these routes take it."""
+    try:
+        yield
+    except UnconfirmedRisks as error:
+        query = "&".join(dict.fromkeys(f"confirmed={risk.kind}" for risk in error.risks))
+        raise Conflict(f"{error}. Nothing was changed; to go on anyway, add {query}") from error

@@ -11,11 +11,12 @@ from manager.api.apps.deploys import ask_to_confirm
 from manager.api.apps.early_notices import EarlyNotices
 from manager.api.apps.editor.verdicts import check_email
 from manager.api.backend import Backend
-from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.domain_edit import domain_change
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.intents.kinds import ChangeSettings, ChangeValues
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.response_check import DOMAIN_SECONDS
 from shoal.common.engine_http.call import Call

@@ -37,7 +37,7 @@ def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> De
         text = wording.problem(mismatch, node.hostname if node else mismatch.node_id)
         risk = service_risk(RiskKind.DATABASE_VERSION, specs[mismatch.service], text)
         if is_swapped or risk.service in overridden or is_being_restored(view, intent.app.name):
-            risks.append(risk)
+            risks.append(replace(risk, only_tells=True))
             continue
         advice = wording.advice(mismatch, intent.app.name, is_rollback=is_rollback)
         if isinstance(intent, ChangeValues) and wording.can_upgrade(mismatch):

@@ -75,7 +75,7 @@ class Caller:
     def rollout(
         self, client: Client, project: Project, options: DeployOptions
     ) -> RolloutClient:
-        return RolloutClient(client, project.name, yes=options.yes)
+        return RolloutClient(client, project.name, options.consent)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from shoal.cli.consent import Consent
 from shoal.model.api.apps.canaries import CanaryOptions
 
 
@@ -26,5 +27,11 @@ class DeployOptions(Struct, frozen=True, kw_only=True):
     pull: bool
     canary: CanaryOptions
     yes: bool
+    accept: Sequence[str]
+    command_line: Sequence[str]
     timeout: int
     progress: str
+
+    @property
+    def consent(self) -> Consent:
+        return Consent(self.yes, self.accept, self.command_line)

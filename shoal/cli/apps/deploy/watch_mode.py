@@ -25,7 +25,7 @@ async def watch_project(
         again = replace(
             options, services=services, no_deps=True, no_cache=False, email="", domain=()
         )
-        await deploy(RolloutClient(client, changed.name, yes=options.yes), changed, again)
+        await deploy(RolloutClient(client, changed.name, options.consent), changed, again)
 
     async def running(service: str) -> Running:
         target = await find_target(client, f"{project.name}/{service}")

@@ -80,8 +80,8 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
         moved_from: the apps with the same Compose files, whose folders the client lacks.
-        confirmed: the risky changes that the user has accepted, by ID or message. Any other
-            blocks the deploy. If this field is absent, risky changes are only warnings.
+        confirmed: the risky changes that the user has accepted, by ID, kind or message. Any
+            other that needs consent blocks the deploy, with status 409 if this field is absent.
         binds: the local contents of each bind source in the project folder, by path.
         commit: the checked-out commit, for the history.
         request_id: chosen by the client. A request with the ID of an earlier one only follows

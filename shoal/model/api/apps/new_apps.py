@@ -21,6 +21,7 @@ class NewApp(FullJSON, frozen=True, kw_only=True):
             a pasted URL.
         email: turns on Let's Encrypt and accepts its terms; for admins.
         username: with `password`, the login for the registry of the images.
+        confirmed: as in `DeployRequest`.
     """
 
     text: str = ""
@@ -32,6 +33,7 @@ class NewApp(FullJSON, frozen=True, kw_only=True):
     username: str = ""
     password: str = ""
     timeout: int = 0
+    confirmed: tuple[str, ...] | None = None
 
 
 class NewAppPreview(FullJSON, frozen=True, kw_only=True):

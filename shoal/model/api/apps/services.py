@@ -25,6 +25,7 @@ source is the app's stored Compose files, or with `?generated=1` a file generate
 specs. `edit` includes `verify`; both take `?timeout=SECONDS`, like `shoal deploy`.
 
 A one-step change that would end an app's deploy or canary gets status 409 without `?force=1`.
+So does one that needs consent, without `?confirmed=KIND` for each kind that the refusal names.
 """
 
 import re
@@ -90,9 +91,13 @@ class Source(FullJSON, frozen=True, kw_only=True):
 
 
 class AppEdit(Source, frozen=True, kw_only=True):
-    """An app's edited Compose files, and how to release them."""
+    """An app's edited Compose files, and how to release them.
+
+    `confirmed` is as in `DeployRequest`.
+    """
 
     canary: CanaryOptions = CanaryOptions()
+    confirmed: tuple[str, ...] | None = None
 
 
 class SpecVersion(FullJSON, frozen=True, kw_only=True):

@@ -18,9 +18,10 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.api_views.history import history
-from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.removal import AppRemover
 from manager.apps.intents.kinds import Intent
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.state.serving import is_unhealthy
 from manager.state.slot_marks import kept_predecessor
 from manager.store import keys
@@ -45,6 +46,7 @@ from shoal.model.ingress.port_readiness import closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import CLOSED_PORTS, Why
+from tests.doubles.consent import begin_with_yes, with_yes
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import Manager, running_manager
@@ -148,7 +150,11 @@ class AppCluster:
         async def send(event: DeployEvent) -> None:
             events.append(event)
 
-        await (await self._deployer.scale(APP, request)).run(send)
+        async def announce(notice: str) -> None:
+            await send(DeployEvent(notice=notice))
+
+        watch = await with_yes(lambda own: self._deployer.scale(APP, own), request, announce)
+        await watch.run(send)
         return events[-1].verdict
 
     async def plan(
@@ -182,7 +188,8 @@ class AppCluster:
         async def announce(notice: str) -> None:
             await send(DeployEvent(notice=notice))
 
-        await (await (deployer or self._deployer).begin(target, patience, announce)).run(send)
+        follower = await begin_with_yes(deployer or self._deployer, target, patience, announce)
+        await follower.run(send)
         assert events[-1].verdict is not None
         return events[-1].verdict
 

@@ -221,7 +221,7 @@ async def test_two_apps_update_at_a_time_under_changing_leaders(shop: AppCluster
 async def test_schedule_accepts_no_risky_change(shop: AppCluster) -> None:
     await shop.deploy(project(web=WEB))
     shop.release = 2
-    risk = RiskyChange(kind=RiskKind.IMAGE_CHANGED, service="web", message="a downgrade")
+    risk = RiskyChange(kind=RiskKind.DATABASE_VERSION, service="web", message="a downgrade")
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(pipeline, "deploy_risks", lambda *_: (risk,))
         await run_schedule(shop, 5)

@@ -6,10 +6,10 @@ from datetime import timedelta
 import pytest
 
 from manager.apps.api_views.app import app_status
-from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.history.versions import stored_versions
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
 from shoal.model.api.apps.canaries import CanaryOptions

@@ -3,30 +3,44 @@ import type { RiskyChange } from "@/api/wire/api.apps.services";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 
 const NEEDS_FORCE = /^this (.*); to do it anyway, add force=1$/;
+const NEEDS_CONSENT = /^(.*)\. Nothing was changed; to go on anyway, add (confirmed=\S+)$/s;
 
-/** Like `call`, but asks the user if the change would end a deploy or a canary. */
+const withQuery = (route: string, query: string) => `${route}${route.includes("?") ? "&" : "?"}${query}`;
+
+/** The route of a one-step change, with consent to the risks that the user has seen. */
+export const accepting = (route: string, risks: RiskyChange[]) =>
+  risks.reduce((longer, { Kind }) => withQuery(longer, path`confirmed=${Kind}`), route);
+
+/** Like `call`, but asks the user if the change needs consent, or would end a deploy or a canary. */
 export async function callAsking(method: string, route: string, body?: unknown): Promise<unknown> {
   try {
     return await call(method, route, body);
   } catch (error) {
-    const effect = error instanceof ApiError && error.status === 409 && error.message.match(NEEDS_FORCE)?.[1];
+    const refusal = error instanceof ApiError && error.status === 409 ? error.message : "";
+    const [, risks, query] = refusal.match(NEEDS_CONSENT) ?? [];
+    if (risks && query) {
+      confirmAll([risks]);
+      return callAsking(method, withQuery(route, query), body);
+    }
+    const effect = refusal.match(NEEDS_FORCE)?.[1];
     if (!effect) throw error;
     if (!confirm(`This ${effect}. Continue?`)) throw new Error("Cancelled. The deploy continues.");
-    return call(method, `${route}${route.includes("?") ? "&" : "?"}force=1`, body);
+    return callAsking(method, withQuery(route, "force=1"), body);
   }
 }
 
-const ASKED = ["migration-ended", "database-password"];
-
-/** Fails unless the user agrees to end a migration or to change a database's password, if there is one. */
-export function confirmRisks(risks: RiskyChange[]): void {
-  const warnings = risks.filter(({ Kind }) => ASKED.includes(Kind)).map(({ Message }) => `${Message}.`);
-  if (warnings.length && !confirm(`${warnings.join("\n")}\nContinue?`))
+function confirmAll(messages: string[]): void {
+  if (messages.length && !confirm(`${messages.join(".\n")}.\nContinue?`))
     throw new Error("Cancelled. Nothing was changed.");
 }
 
-/** The same before a change that ends all tasks of a service, as scaling it to 0 would. */
-export async function confirmEnd({ ID, App, Mode }: ServiceRow): Promise<void> {
-  if (App && Mode === "replicated")
-    confirmRisks(await get<RiskyChange[]>(path`/shoal/v1/services/${ID}/risks?replicas=0`));
+/** Fails unless the user agrees to the risks, whatever their kinds. */
+export const confirmRisks = (risks: RiskyChange[]) => confirmAll(risks.map(({ Message }) => Message));
+
+/** Asks before a change that ends all tasks of a service, as scaling it to 0 would. Returns the risks. */
+export async function confirmEnd({ ID, App, Mode }: ServiceRow): Promise<RiskyChange[]> {
+  if (!App || Mode !== "replicated") return [];
+  const risks = await get<RiskyChange[]>(path`/shoal/v1/services/${ID}/risks?replicas=0`);
+  confirmRisks(risks);
+  return risks;
 }

@@ -86,8 +86,6 @@ async def test_deploy_names_undone_edits_and_their_author(api: Api) -> None:
     ]
     assert "swordfish" not in str(found)
     assert len((await client.get(f"{APP}/versions/1/preview"))["Risks"]) == 3  # no scale
-    answer = await post(client, f"{APP}/deploy", project | {"Confirmed": found[:3]})
-    assert [risk["Kind"] for risk in answer["Unconfirmed"]] == ["edit-undone"]
     assert (await post(client, f"{APP}/deploy", project))["Verdict"]["Succeeded"]
     assert not await risks(client, request(environment={"MODE": "b"}))
 

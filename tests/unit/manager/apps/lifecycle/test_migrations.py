@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.data_acceptance import accept_data
-from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.plan.container_data import restart_risks
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.apps.services.drain_risks import drain_risks
 from manager.apps.services.service_risks import migration_risks
 from manager.orchestration.services.first_start_records import restoring

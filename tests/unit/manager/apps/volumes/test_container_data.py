@@ -40,16 +40,16 @@ class Nodes:
 
 
 @simulated
-async def test_deploy_warns_only_of_containers_that_it_replaces(shop: AppCluster) -> None:
+async def test_deploy_stops_only_for_containers_that_it_replaces(shop: AppCluster) -> None:
     nodes = Nodes(shop)
     await shop.deploy(project(web="old", other="old"))
     unchanged = await nodes.plan(project(web="old", other="old"))
-    assert (unchanged.warnings, nodes.questions) == ((), 0)
+    assert (unchanged.risks, nodes.questions) == ((), 0)
     plan = await nodes.plan(project(web="new", other="old"))
-    assert [warning.startswith(NAMED) for warning in plan.warnings] == [True]
-    assert not plan.risks
+    assert [risk.message.startswith(NAMED) for risk in plan.risks] == [True]
+    assert not plan.warnings
     ignoring = {"image": "new", "deploy": {"labels": {"shoal.volumes.ignore": "/app"}}}
-    assert not (await nodes.plan(project(web=ignoring, other="old"))).warnings
+    assert not (await nodes.plan(project(web=ignoring, other="old"))).risks
 
 
 @simulated

@@ -30,6 +30,7 @@ from tests.doubles.git_jobs import person
 from tests.unit.manager.api.manager_api import MANAGER2
 from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.apps.canary_cluster import web
+from tests.unit.manager.apps.plan.test_consent import at_risk
 from tests.unit.manager.automation.git.git_cluster import (
     UNREACHED,
     GitCluster,
@@ -185,6 +186,7 @@ async def test_refresh_goes_on_after_the_clock_is_set_back(cluster: GitCluster) 
     assert [work.pull for work in cluster.git.deploys] == [False, True]
 
 
+@at_risk("other-project")
 @with_git
 async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> None:
     await cluster.shop.deploy(project(web="old"), origin=ProjectOrigin(directory="/other"))
@@ -207,6 +209,7 @@ async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> 
     assert cluster.git.deploys[-1].confirmed == (risk.id,)
 
 
+@at_risk("other-project")
 @with_git
 async def test_risk_that_an_older_leader_stored_is_confirmed_by_text(cluster: GitCluster):
     await cluster.shop.deploy(project(web="old"), origin=ProjectOrigin(directory="/other"))

@@ -73,14 +73,18 @@ async def client(
         yield made
 
 
-async def test_drain_in_a_script_warns_of_data_on_that_node_and_goes_on(
+async def test_drain_in_a_script_needs_consent_for_data_on_that_node(
     client: Client, agents: Agents, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert await availability._drain(client, node_command("drain", "w1")) == 0
+    with pytest.raises(FailedPrecondition, match="--accept outside-volumes"):
+        await availability._drain(client, node_command("drain", "w1"))
+    assert "Draining" not in capsys.readouterr().out
+    accepting = node_command("drain", "w1", "--accept", "outside-volumes")
+    assert await availability._drain(client, accepting) == 0
     output = capsys.readouterr()
     assert output.err.startswith(WARNING)
     assert "Draining w1." in output.out
-    assert agents.searched == [WORKER]
+    assert agents.searched == [WORKER] * 2
 
 
 async def test_drain_on_a_terminal_asks_before_it_replaces_a_container_with_data(
@@ -95,7 +99,7 @@ async def test_drain_on_a_terminal_asks_before_it_replaces_a_container_with_data
         await availability._drain(client, node_command("drain", "w1"))
 
 
-async def test_rm_in_a_script_warns_of_data_and_needs_no_yes(
+async def test_rm_in_a_script_needs_yes_for_data(
     client: Client,
     agents: Agents,
     capsys: pytest.CaptureFixture[str],
@@ -106,11 +110,13 @@ async def test_rm_in_a_script_warns_of_data_and_needs_no_yes(
         return msgspec.convert({"Name": "m1", "Swarm": swarm}, host_info.HostInfo)
 
     monkeypatch.setattr(host_info, "host_info", info)
-    assert await removal._remove(client, node_command("rm", "w1", "--force")) == 0
+    with pytest.raises(FailedPrecondition, match="nothing was changed"):
+        await removal._remove(client, node_command("rm", "w1", "--force"))
+    assert await removal._remove(client, node_command("rm", "w1", "--force", "--yes")) == 0
     output = capsys.readouterr()
     assert output.err.startswith(WARNING)
     assert "Removed w1." in output.out
-    assert agents.searched == [WORKER]
+    assert agents.searched == [WORKER] * 2
 
 
 async def test_forecast_searches_no_container_unless_the_client_asks(

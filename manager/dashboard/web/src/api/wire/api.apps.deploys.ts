@@ -152,6 +152,7 @@ export interface RiskyChange {
   Service: string;
   Message: string;
   ID: string;
+  OnlyTells: boolean;
 }
 
 export interface HistoryEntry {

@@ -31,6 +31,7 @@ export interface RiskyChange {
   Service: string;
   Message: string;
   ID: string;
+  OnlyTells: boolean;
 }
 
 export interface SourceRequest {

@@ -10,6 +10,7 @@ export interface NewApp {
   Username: string;
   Password: string;
   Timeout: number;
+  Confirmed: string[] | null;
 }
 
 export interface NewAppPreview {
@@ -38,6 +39,7 @@ export interface RiskyChange {
   Service: string;
   Message: string;
   ID: string;
+  OnlyTells: boolean;
 }
 
 export interface PlannedVolume {

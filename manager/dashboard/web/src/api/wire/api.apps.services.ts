@@ -32,6 +32,7 @@ export interface RiskyChange {
   Service: string;
   Message: string;
   ID: string;
+  OnlyTells: boolean;
 }
 
 export interface PlannedVolume {

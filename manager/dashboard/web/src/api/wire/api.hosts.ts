@@ -41,6 +41,7 @@ export interface RiskyChange {
   Service: string;
   Message: string;
   ID: string;
+  OnlyTells: boolean;
 }
 
 export interface Inventory {

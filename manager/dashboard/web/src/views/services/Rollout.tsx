@@ -1,5 +1,5 @@
 import { path } from "@/api/client";
-import { callAsking, confirmEnd } from "@/api/forcing";
+import { accepting, callAsking, confirmEnd } from "@/api/forcing";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { ActionButton, Ago, Card, Facts, type Tone } from "@/ui";
 
@@ -25,8 +25,8 @@ export function Rollout({ service, title, keys }: { service: ServiceRow; title: 
       shortcut={keys ? key : undefined}
       done={`${done} ${service.Name}`}
       run={async () => {
-        if (verb === "rollback") await confirmEnd(service);
-        await callAsking("POST", path`/shoal/v1/services/${service.ID}/${verb}`);
+        const risks = verb === "rollback" ? await confirmEnd(service) : [];
+        await callAsking("POST", accepting(path`/shoal/v1/services/${service.ID}/${verb}`, risks));
       }}
     />
   );

@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
-import { get, path, post } from "@/api/client";
+import { get, path } from "@/api/client";
 import type { ServiceRow } from "@/api/wire/api.live_state";
+import { accepting, callAsking } from "@/api/forcing";
 import type { RiskyChange } from "@/api/wire/api.apps.services";
 import { useGet } from "@/api/useGet";
 import { ActionButton, Field, Notice } from "@/ui";
@@ -15,9 +16,10 @@ export function Scale({ service, shortcut }: { service: ServiceRow; shortcut?: s
   const scale = async (fields: FormData) => {
     const Replicas = Number(fields.get("replicas"));
     // The user can press Enter before the warning has loaded.
-    if (!fields.get("warned") && (await get<RiskyChange[]>(risksPath(ID, Replicas))).length)
+    const risks = await get<RiskyChange[]>(risksPath(ID, Replicas));
+    if (!fields.get("warned") && risks.length)
       throw new Error("Nothing was changed. Read the warning, then press Scale again.");
-    await post(path`/shoal/v1/services/${ID}/change`, { Replicas });
+    await callAsking("POST", accepting(path`/shoal/v1/services/${ID}/change`, risks), { Replicas });
   };
   return (
     <ActionButton

@@ -1,6 +1,6 @@
 // A dialog that previews a change, applies it and shows its progress.
 import { useRef } from "preact/hooks";
-import { callAsking } from "@/api/forcing";
+import { accepting, callAsking } from "@/api/forcing";
 import type { PlannedChange, PlannedVolume, Preview, Request } from "@/api/wire/api.apps.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
@@ -27,8 +27,8 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
   const shown = useRef<HTMLUListElement>(null);
   const send = ({ Method, Path, Body }: Request, more = {}) =>
     STREAMED.test(Path)
-      ? changes.send(Method, Path, { ...Body, ...more })
-      : callAsking(Method, Path, Body).then(() => "Change submitted");
+      ? changes.send(Method, Path, { ...Body, ...more }, undefined, risks)
+      : callAsking(Method, accepting(Path, risks), Body).then(() => "Change submitted");
   const apply = async (fields: FormData) => {
     let summary = "";
     try {

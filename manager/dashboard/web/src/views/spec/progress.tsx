@@ -22,12 +22,18 @@ const NOTHING: Seen = { steps: {}, notes: [] };
 export class Changes extends Store<Seen> {
   /**
    * Returns the verdict's summary. Fails unless the verdict reports success, or `accept` takes it.
-   * With `asks`, the manager first names the risks, and the user must agree to some of them.
+   * If the manager refuses risks that are not among the `accepted`, the user is asked.
    */
-  async send(method: string, route: string, body: unknown, accept?: Accept, asks = false): Promise<string> {
+  async send(
+    method: string,
+    route: string,
+    body: unknown,
+    accept?: Accept,
+    accepted: RiskyChange[] = [],
+  ): Promise<string> {
     let verdict: Verdict | undefined;
     const risks: RiskyChange[] = [];
-    const sent = asks ? { ...(body as object), Confirmed: [] } : body;
+    const sent = { ...(body as object), Confirmed: accepted.map(({ ID }) => ID) };
     await readLines<DeployEvent>(await request(method, route, sent), (event) => {
       risks.push(...(event.Unconfirmed ?? []));
       const { Progress: step, Notice: note } = event;
@@ -36,16 +42,16 @@ export class Changes extends Store<Seen> {
       if (note) this.set({ steps, notes: [...new Set([...notes, note])] });
       verdict ??= event.Verdict ?? undefined;
     });
-    if (asks && risks.length) {
+    if (risks.length) {
       confirmRisks(risks);
-      return this.send(method, route, body, accept);
+      return this.send(method, route, body, accept, [...accepted, ...risks]);
     }
     if (!verdict)
       throw new Error(
         "The connection to the manager was lost. A deploy that has begun goes on, and the app's page shows it. If it shows none, try again.",
       );
-    const accepted = accept?.(verdict);
-    if (accepted) return accepted;
+    const summary = accept?.(verdict);
+    if (summary) return summary;
     if (verdict.Succeeded) return verdict.Summary;
     const failures = (verdict.Failures ?? []).map(
       ({ Service, Message, Outcome }) => `${Service}: ${Message}${Outcome ? `\n${Outcome}` : ""}`,
@@ -104,7 +110,7 @@ export function ChangeButton({ route, body, confirm, onEnd, accept, ...button }:
   const changes = useChanges();
   const run = async (fields: FormData) => {
     changes.set(NOTHING);
-    toast(await changes.send("POST", route, await body(fields), accept, true).finally(onEnd));
+    toast(await changes.send("POST", route, await body(fields), accept).finally(onEnd));
   };
   const dialog = (
     <>
