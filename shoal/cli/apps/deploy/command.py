@@ -27,6 +27,7 @@ from shoal.cli.apps.deploy.failed_deploy import (
 )
 from shoal.cli.apps.deploy.file_rows import FileRows
 from shoal.cli.apps.deploy.flags import add_deploy_flags, conflict_of_flags
+from shoal.cli.apps.deploy.implied_ports import with_implied_ports
 from shoal.cli.apps.deploy.last_cluster import Visit, check_cluster
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.deploy.preparation import prepared
@@ -246,7 +247,7 @@ async def _with_built_images(
         )
     if publishes_exposed_ports(project):
         exposed = await exposed_ports(client, built[implied_project.SERVICE])
-        project = implied_project.with_published_ports(project, exposed)
+        project = await with_implied_ports(client, project, exposed, display.note)
         if not exposed:
             display.note("The image has no EXPOSE, so the app publishes no port.")
     images = {service: image.name for service, image in built.items()}

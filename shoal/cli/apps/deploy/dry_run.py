@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.deploy.bind_files import BindFiles
 from shoal.cli.apps.deploy.file_rows import FileRows
+from shoal.cli.apps.deploy.implied_ports import with_implied_ports
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.deploy.request import (
     checked_request,
@@ -14,7 +15,6 @@ from shoal.cli.apps.deploy.request import (
 from shoal.cli.apps.dry_run import report_plan
 from shoal.cli.apps.progress.display import open_display, say
 from shoal.cli.client.api import Client
-from shoal.cli.compose import implied_project
 from shoal.cli.compose.project import Project
 from shoal.model.api.routes.shoal_routes import (
     INGRESS_STATUS,
@@ -26,7 +26,7 @@ from shoal.model.ingress.api import IngressStatus
 async def print_plan(client: Client, project: Project, options: DeployOptions) -> int:
     if publishes_exposed_ports(project):
         exposed = await last_exposed_ports(client, project)
-        project = implied_project.with_published_ports(project, exposed)
+        project = await with_implied_ports(client, project, exposed, say)
     request = await checked_request(client, project, options, say)
     with open_display(f"Reading {project.name}", options.progress) as display:
         binds = await BindFiles(client, project, FileRows(display)).read(request)
