@@ -58,6 +58,7 @@ SHARED_MODULES = (
     "shoal.model.ingress.port_readiness",
     "shoal.model.ingress.probes",
     "shoal.model.ingress.routes",
+    "shoal.model.ingress.rule_parts",
     "shoal.model.logs.search",
     "shoal.model.node_identity",
     "shoal.model.nodes.restarts",
