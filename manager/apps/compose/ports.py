@@ -35,6 +35,17 @@ from shoal.model.shoal_labels import DOMAIN_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig
 
 MAX_PORTS = 2000
+DATABASE_PORTS = {
+    1433: "SQL Server",
+    3306: "MySQL",
+    5432: "PostgreSQL",
+    5984: "CouchDB",
+    6379: "Redis",
+    9042: "Cassandra",
+    9200: "Elasticsearch",
+    11211: "Memcached",
+    27017: "MongoDB",
+}
 _HTTP, _HTTPS = 80, 443
 _PROTOCOLS = ("tcp", "udp", "sctp")
 
@@ -44,12 +55,14 @@ class Ports(msgspec.Struct):
 
     Attributes:
         of_ingress: the targets of ports that the ingress takes over, by protocol and number.
+        open_database_ports: as in `AppService`.
     """
 
     public: list[PortConfig] = []
     of_addresses: list[AddressPort] = []
     of_ingress: dict[tuple[str, int], int] = {}
     ranges: list[PortRange] = []
+    open_database_ports: set[int] = set()
 
     def __len__(self) -> int:
         return len(self.public) + len(self.of_addresses)
@@ -115,6 +128,9 @@ def _entries(
     first = next((number for number in numbers if number not in taken_over), None)
     if first is None:
         return []
+    names_address = bool(item["host_ip"].text() or default_address)
+    if protocol == "tcp" and target in DATABASE_PORTS and not names_address:
+        found.open_database_ports.add(target)
     port: Port = PortConfig(
         name=name,
         protocol=protocol,

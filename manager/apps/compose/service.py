@@ -71,6 +71,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     files: tuple[MountedFile, ...]
     domain_ports: frozenset[int]
     port_ranges: tuple[PortRange, ...]
+    open_database_ports: frozenset[int]
 
 
 def convert_service(
@@ -124,6 +125,7 @@ def convert_service(
         tuple(mounts.files),
         domain_ports(service, ports),
         tuple(ports.ranges),
+        frozenset(ports.open_database_ports),
     )
 
 

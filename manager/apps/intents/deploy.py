@@ -41,12 +41,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         for key, service in app.services.items()
         if key in chosen
     }
-    inactive = set(map(service_key, request.inactive_services))
-    orphans = tuple(
-        name
-        for name, spec in sorted(current_specs(view, app.name).items())
-        if name not in names.values() and short_name(spec) not in inactive
-    )
+    orphans = _orphans(view, app, request)
     notices = app.notices + tuple(
         f"service {short_name(service.spec)}: {warning}"
         for service in services.values()
@@ -77,6 +72,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         backup_wait=request.backup_wait,
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
+        ignored_overrides=request.ignored_overrides,
         commit=request.commit,
         confirmed=request.confirmed,
         upgrade_data=request.upgrade_data,
@@ -84,6 +80,17 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         canary=request.canary,
         request_id=request.request_id,
         ingress_email=request.email,
+    )
+
+
+def _orphans(view: View, app: AppSpec, request: DeployRequest) -> tuple[str, ...]:
+    """Return the app's services that the project does not have in any profile."""
+    names = {service.spec.name for service in app.services.values()}
+    inactive = set(map(service_key, request.inactive_services))
+    return tuple(
+        name
+        for name, spec in sorted(current_specs(view, app.name).items())
+        if name not in names and short_name(spec) not in inactive
     )
 
 

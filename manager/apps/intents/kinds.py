@@ -81,6 +81,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
         upgrade_data: PostgreSQL's files are converted for an image of a newer major version.
         resolved_tags: services whose image tag was just resolved to a digest.
+        ignored_overrides: as in `DeployRequest`.
         previous_origin: the project that the app was last deployed from.
         moved_from: the apps with the same Compose files, whose folders the client lacks.
     """
@@ -98,6 +99,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     upgrade_data: bool = False
     resolved_tags: frozenset[str] = frozenset()
     origin: ProjectOrigin | None = None
+    ignored_overrides: tuple[str, ...] = ()
     previous_origin: ProjectOrigin | None = None
     moved_from: frozenset[str] = frozenset()
     commit: Commit | None = None

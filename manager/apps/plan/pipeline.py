@@ -16,6 +16,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.desired_state.app_records import history_to_store
 from manager.apps.desired_state.app_state import AppState, read_state
 from manager.apps.files.admin_only_stand_ins import Withheld, withheld_variables
+from manager.apps.files.ignored_overrides import override_risks
 from manager.apps.history.versions import missing_app
 from manager.apps.intents.caller import of_caller
 from manager.apps.intents.fix import check_fix
@@ -34,6 +35,7 @@ from manager.apps.intents.kinds import (
 from manager.apps.intents.transitions import next_state, specs_to_configure, storing_settings
 from manager.apps.intents.update import check_update
 from manager.apps.networks.external_networks import check_external_networks
+from manager.apps.networks.open_databases import open_database_risks
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.backup_or_restore import with_data_work
 from manager.apps.plan.canary.planning import with_canaries
@@ -306,6 +308,10 @@ class Pipeline:
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)
+        risks += tuple(open_database_risks(view, target.app))
+        if target.deploy and (ignored := target.deploy.ignored_overrides):
+            is_new = not view.services_of_app(target.app.name)
+            risks += tuple(override_risks(ignored, state.sources.files(), is_new_app=is_new))
         if target.deploy and target.deploy.is_from_git:
             files = state.sources.files(), target.deploy.files
             stored = state.settings.stored.variables

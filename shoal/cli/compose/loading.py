@@ -105,6 +105,9 @@ def _resolve(
         secret_files=tuple(
             s["file"] for s in merged.get("secrets", {}).values() if "file" in s
         ),
+        found_files=()
+        if options.files
+        else tuple(map(FileReader(found.directory, reader.files).name, found.files)),
         sources=reader.sources,
         unset=frozenset(reader.interpolator.unset),
         inactive_services={

@@ -6,6 +6,7 @@ Managers use the repository to detect app name collisions.
 import os
 import re
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from shoal.model.apps.records import Commit, ProjectOrigin
@@ -35,6 +36,19 @@ def project_commit(directory: Path) -> Commit | None:
     status = ("--no-optional-locks", "status", "--porcelain", "--untracked-files=normal", ".")
     is_dirty = bool(_git(directory, *status))
     return Commit(id=identity, message=message, author=author, is_dirty=is_dirty)
+
+
+def ignored_overrides(directory: Path, files: Sequence[str]) -> tuple[str, ...]:
+    """Return the Compose files after the first that Git ignores. This blocks while it runs git.
+
+    If Git ignores the first one too, the project is not part of the repository around it.
+    """
+
+    def is_ignored(name: str) -> bool:
+        return bool(_git(directory, "check-ignore", "--", name))
+
+    ignored = tuple(filter(is_ignored, files[1:]))
+    return () if ignored and is_ignored(files[0]) else ignored
 
 
 def repository_name(remote: str) -> str:

@@ -54,6 +54,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         unset: the variables that had neither a value nor a default.
         is_review: binds get no files that Git does not track.
         is_implied: there is no compose file, only a Dockerfile or a static site.
+        found_files: the Compose files, relative to `directory`, unless `-f` names them.
         written: the source files that managers store for the dashboard's editor.
         variables: what else managers need to interpolate those files again.
         sources: where the values of `document` were written, for errors.
@@ -72,6 +73,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     unset: frozenset[str] = frozenset()
     is_review: bool = False
     is_implied: bool = False
+    found_files: tuple[str, ...] = ()
     written: WrittenProject | None = None
     variables: ProjectVariables = ProjectVariables()
     sources: SourceLines = msgspec.field(default_factory=SourceLines)

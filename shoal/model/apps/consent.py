@@ -51,6 +51,14 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "The password that a database was created with changes.",
         "The database keeps the old one, and refuses its clients and backups.",
     ),
+    RiskKind.DATABASE_PORT: _stops(
+        "A known database's port is newly published, and its entry names no IP address.",
+        "The database is open on all IP addresses, also behind ufw.",
+    ),
+    RiskKind.IGNORED_OVERRIDE: _stops(
+        "An app first gets an override file that Git ignores, and that `-f` does not name.",
+        "Settings for development can open ports and turn off passwords.",
+    ),
     RiskKind.MIGRATION_ENDED: _stops(
         "A task ends that may be importing or migrating data.",
         "The data can stay incomplete.",

@@ -32,6 +32,8 @@ class RiskKind(StrEnum):
     IMAGE_CHANGED = "image-changed"
     DATABASE_VERSION = "database-version"
     DATABASE_PASSWORD = "database-password"  # noqa: S105 - the kind's name
+    DATABASE_PORT = "database-port"
+    IGNORED_OVERRIDE = "ignored-override"
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"

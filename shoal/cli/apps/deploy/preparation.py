@@ -17,6 +17,8 @@ from shoal.cli.compose.project import Project
 
 async def prepared(project: Project, client: Client, options: DeployOptions) -> Project:
     """Return the project with the domains of `--domain` and of earlier deploys."""
+    if len(project.found_files) > 1:
+        say(f"Using {' and '.join(project.found_files)}.")
     domains = parse_domain_flags(project, options.domain, options.services)
     for service, domain in (await remembered_domains(client, project)).items():
         if service not in domains:

@@ -12,7 +12,7 @@ from shoal.cli.apps.registry_logins import credentials_for, credentials_for_doma
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
 from shoal.cli.compose import implied_project
-from shoal.cli.compose.origin import project_commit, project_origin
+from shoal.cli.compose.origin import ignored_overrides, project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import local_modes
 from shoal.model.api.apps.deploys import DeployRequest, Plan
@@ -87,6 +87,9 @@ async def deploy_request(
         canary=options.canary,
         origin=await asyncio.to_thread(project_origin, project.directory),
         commit=await asyncio.to_thread(project_commit, project.directory),
+        ignored_overrides=await asyncio.to_thread(
+            ignored_overrides, project.directory, project.found_files
+        ),
     )
     check_size(request)
     return request

@@ -37,6 +37,8 @@ STOPS = {
     RiskKind.UNTRACKED_FILES: True,
     RiskKind.DATABASE_VERSION: True,
     RiskKind.DATABASE_PASSWORD: True,
+    RiskKind.DATABASE_PORT: True,
+    RiskKind.IGNORED_OVERRIDE: True,
     RiskKind.MIGRATION_ENDED: True,
     RiskKind.JOB_STOPPED: True,
     RiskKind.OTHER_PROJECT: True,
