@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from shoal.model.apps.records import ProjectOrigin
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.volumes.locations import AnonymousVolumes
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
@@ -55,6 +55,16 @@ async def test_moved_tag_is_risky_only_with_a_writable_volume(shop: AppCluster) 
     await shop.deploy(database(mount(read_only=True)))
     shop.release = 3
     assert not await shop.risks(database(mount(read_only=True)))
+
+
+@simulated
+async def test_moved_tag_needs_consent_unless_the_file_asks_for_it(shop: AppCluster) -> None:
+    await shop.deploy(database())
+    shop.release = 2
+    with pytest.raises(Conflict, match="now points to a different image"):
+        await shop.deploy(database(), confirmed=())
+    await shop.deploy(database(pull_policy="always"), confirmed=())
+    assert "now points to a different image" in shop.notices
 
 
 @simulated
