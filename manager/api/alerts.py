@@ -5,9 +5,11 @@ from msgspec.structs import replace
 
 from manager.access.app_views import visible_alerts
 from manager.api.backend import Backend
+from manager.apps.history.git_deploys import HIDDEN_REASON, is_of_commit
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.status import alerts_status
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.api.alerts import ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.routes import shoal_routes
@@ -26,6 +28,12 @@ class AlertHandlers:
         is_current = await backend.catch_up(call)
         view = backend.operations.memory
         status = visible_alerts(view, alerts_status(view, backend.clock.now()))
+        if current_caller().is_viewer:
+            alerts = (
+                replace(alert, reason=HIDDEN_REASON) if is_of_commit(alert.cause) else alert
+                for alert in status.alerts
+            )
+            status = replace(status, alerts=tuple(alerts))
         return call.json(replace(status, current=is_current))
 
     @handles(shoal_routes.CHANNEL_SET)

@@ -22,7 +22,6 @@ from manager.store.keys import object_key, session_key, status_key
 from manager.store.kv import KV, ModRevisionIs, Put
 from manager.store.memory import Memory
 from manager.store.mutation import attempt
-from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID, ServiceID, TaskID
@@ -54,8 +53,8 @@ class StatusWriter:
         self._send = partial(attempt, kv)
         self._memory = memory
         self._sealer = sealer
-        self._masks: dict[tuple[ServiceID, int], Callable[[str], str]] = {}
-        """For one batch, since the replicas of a service fail together."""
+        self._masks: dict[str | tuple[ServiceID, int], Callable[[str], str]] = {}
+        """For one batch, since the tasks of an app fail together."""
         self._waiting: list[_Waiting] = []
         self._woken = asyncio.Event()
 
@@ -151,14 +150,17 @@ class StatusWriter:
         )
 
     def _masked(self, task: Task, status: TaskStatus) -> TaskStatus:
-        """Mask stored values in an error, which may quote a command or a mount's options."""
+        """Mask an app's values in an error, which may quote a command or a mount's options."""
         app = app_of(task.service_spec.labels) if status.err else ""
-        if not app or self._memory.keyed(AppSettings, app) is None:
+        if not app:
             return status
-        from manager.apps.message_masking import StoredValues  # not needed by an idle manager
+        from manager.apps.message_masking import AppValues  # not needed by an idle manager
 
-        key = task.service_id, task.spec_version
+        # An app's values include those of its current specs; an outdated task has others.
+        service = self._memory.service(task.service_id)
+        is_current = service is not None and service.spec_version == task.spec_version
+        key = app if is_current else (task.service_id, task.spec_version)
         if (mask := self._masks.get(key)) is None:
-            values = StoredValues(self._memory, self._sealer, [app], [task.service_spec])
+            values = AppValues.of_task(self._memory, self._sealer, task)
             mask = self._masks[key] = cache(values.masked)
         return replace(status, err=mask(status.err), message=mask(status.message))

@@ -21,7 +21,7 @@ from manager.apps.history.failures import (
 from manager.apps.history.history_store import read_history
 from manager.apps.history.releases import History
 from manager.apps.history.versions import running_rollout
-from manager.apps.message_masking import StoredValues
+from manager.apps.message_masking import AppValues
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
@@ -115,9 +115,7 @@ class FailedVersions:
         )
 
     def _masked(self, version: AppVersion, record: VersionFailure) -> VersionFailure:
-        values = StoredValues(
-            self._view, self._sealer, [version.app], version.services.values()
-        )
+        values = AppValues(self._view, self._sealer, [version.app])
         return masked_and_bounded(record, values.masked)
 
 

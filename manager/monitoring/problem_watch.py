@@ -12,6 +12,7 @@ from manager.access.app_views import visible_certificates, visible_problems
 from manager.access.ownership import owner_of
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
+from manager.apps.history.git_deploys import HIDDEN_REASON, is_of_commit
 from manager.ca.rotation_steps import root_expiry
 from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
@@ -199,29 +200,36 @@ class ProblemWatch:
                 problems = await self._view.read_in_thread(
                     lambda: self._diagnosed(suspects, facts)
                 )
+            if current_caller().is_viewer:
+                problems = tuple(
+                    replace(problem, reason=HIDDEN_REASON, logs=(), exit_code=None)
+                    if is_of_commit(problem.id)
+                    else problem
+                    for problem in problems
+                )
             return visible_problems(self._view, problems)
 
     def _diagnosed(self, suspects: Sequence[Standing], facts: Facts) -> tuple[Problem, ...]:
-        """Return the problems, without stored values: viewers and alert channels get them."""
+        """Return the problems, masked, because viewers and alert channels get them."""
         found = diagnose(self._view, suspects, facts)
         problems = tuple(
             with_roles(self._view, problem, self._is_privileged) for problem in found
         )
         if not any(problem.task_id or problem.id.startswith(OF_GIT) for problem in problems):
             return problems
-        from manager.apps.message_masking import masked_problem  # not needed by an idle manager
+        from manager.apps.message_masking import masked_problems  # an idle manager needs none
 
-        return tuple(masked_problem(self._view, self._operations.sealer, p) for p in problems)
+        return tuple(masked_problems(self._view, self._operations.sealer, problems))
 
     def _is_privileged(self, spec: ServiceSpec) -> bool:
         return bool(self._operations.checks.known_privileges(self._view, spec))
 
     def _git_logs(self) -> dict[str, tuple[str, ...]]:
-        """Return the last lines of failed deploys from git, by app. Viewers may read none."""
+        """Return the last lines of failed deploys from git, by app."""
         failed = [
             branch for branch in self._view.all_keyed(GitBranch) if branch.reported.failures
         ]
-        if not failed or current_caller().is_viewer:
+        if not failed:
             return {}
         from manager.automation.git.logs import stored_lines
 

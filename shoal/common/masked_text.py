@@ -4,7 +4,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote
 
@@ -14,6 +14,8 @@ MASK = "xxxxx"
 """What Docker shows instead of a password."""
 
 _PASSWORD = re.compile(r"(?<=//)([^/?#:@]*):([^/]*)(?=@)")
+_PASSWORD_IN_LOG = re.compile(r"""(://[^/?#:@\s"]*):(?!\*+@)[^/\s"]+(?=@(?!sha256:))""")
+"""A log line may have a port and, further on, an email address: a match ends with its word."""
 _NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]+")
 _URL_DELIMITERS = "/?:@!$&'()*+,;=%"
 
@@ -27,6 +29,24 @@ _AFTER_WORD = re.compile(r"(?![A-Za-z0-9])")
 _AS_VALUE = re.compile(r"""(['"])#\\*\1|=#(?![\w-])|/#(?![\w.-]|:\S)|:#@""")
 """The places of a word or number, written `#`, in which it is not part of a sentence."""
 
+_SECRET_NAME = re.compile(
+    r"(?!.*_(?:FILE|DIR|PATH|HOST|PORT|METHOD|TTL)\Z)"
+    r".*(?:PASS|SECRET|TOKEN|CREDENTIAL|SALT|(?:KEYS?|AUTH|_PWD?|_PIN)(?![A-Z]))",
+    re.IGNORECASE,
+)
+_SETTING_NAME = re.compile(
+    r"(?:.*_)?(?:HOST|HOSTNAME|DOMAIN|USER|USERNAME|NAME|DB|DATABASE|IMAGE|TAG|VERSION|TZ"
+    r"|FILE|DIR|PATH|PWD)",
+    re.IGNORECASE,
+)
+_SETTING_TEXT = re.compile(r"[\w./:-]+")
+_HARMLESS = re.compile(
+    r"[a-z][a-z0-9+]*://[a-z0-9_.-]+(?::[0-9]+)?/?"  # a URL without a login, path or query
+    r"|(?:[a-z0-9-]+\.)+[a-z]+(?::[0-9]+)?|[a-z0-9_.-]+:[0-9]{1,5}"  # a host, with its port
+    r"|v?[0-9]+(?:\.[0-9]+)+(?:-[a-z0-9.]+)?"  # an IP address or a version
+    r"|\.{,2}/[a-z0-9_./-]*"  # a path
+)
+
 _CUT = re.compile(r" \[\.\.\.\] |\.\.\.|…")
 _END_AT_CUT, _END_OF_LONG_VALUE = 12, 32
 _REST_OF_WORD = re.compile(r"""[^\s'"]*""")
@@ -35,6 +55,31 @@ _REST_OF_WORD = re.compile(r"""[^\s'"]*""")
 def mask_passwords(text: str, mask: str = MASK) -> str:
     """Mask the password of every `//user:password@host` in a text."""
     return _PASSWORD.sub(rf"\1:{mask}", text)
+
+
+@lru_cache(maxsize=4096)
+def has_secret_name(name: str) -> bool:
+    """Whether a variable's name says that it holds a credential."""
+    return _SECRET_NAME.match(name) is not None
+
+
+def possible_secrets(variables: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables of a shell or an env file, except those that are plain settings.
+
+    >>> possible_secrets({"DB": "db.example.com", "PORT": "5432", "MAPS": "a81f-77c2"})
+    {'MAPS': 'a81f-77c2'}
+    """
+    return {
+        name: value
+        for name, value in variables.items()
+        if has_secret_name(name) or not _is_setting(name, value)
+    }
+
+
+def _is_setting(name: str, value: str) -> bool:
+    if _SETTING_NAME.fullmatch(name) and _SETTING_TEXT.fullmatch(value):
+        return True
+    return bool(_WORD_OR_NUMBER.fullmatch(value) or _HARMLESS.fullmatch(value))
 
 
 def mask_credentials(address: str) -> str:
@@ -56,7 +101,8 @@ class TextMask:
     r"""Replaces known values in a text, also where they are encoded, escaped, split or cut.
 
     A mask in the middle of a known sentence would reveal the value. So short and common values
-    stay, and a single word or number is replaced only where it stands as a value.
+    stay, and a single word or number is replaced only where it stands as a value. The password
+    of a URL is replaced whether or not it is known.
 
     >>> mask = TextMask({"a\nb&c": "${KEY}", "failed": "${STATE}", "web": "${ROLE}"})
     >>> mask.apply("web failed: /?key=a%0Ab%26c&state=failed")
@@ -98,7 +144,8 @@ class TextMask:
             if -negative_end > done:
                 pieces += (text[done:start], placeholder)
                 done = -negative_end
-        return "".join(pieces) + text[done:]
+        masked = "".join(pieces) + text[done:]
+        return masked if self._everywhere else _PASSWORD_IN_LOG.sub(rf"\1:{MASK}", masked)
 
     def _whole(self, text: str, form: str) -> Iterator[_Match]:
         for start in _positions(text, form):

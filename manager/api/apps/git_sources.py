@@ -25,7 +25,7 @@ from manager.state.pauses import why_paused
 from manager.state.view import manager_contacts
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_is_limited, caller_sees
+from shoal.common.engine_http.callers import caller_is_limited, caller_sees, current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.git_sources import (
     RUNNING,
@@ -134,7 +134,10 @@ class GitHandlers:
         sent_at, leader = monotonic(), self._backend.leader()
         while self._backend.leader() == leader:
             source, branch = self._branch(app, name)
-            status, sources = branch_status(self._view, source, branch), self._sources()
+            status = branch_status(
+                self._view, source, branch, is_viewer=current_caller().is_viewer
+            )
+            sources = self._sources()
             is_over = status.state not in RUNNING
             log = sources.log_of(branch) if sources is not None else None
             if log is None and not is_live and (is_over or not follows):
@@ -189,7 +192,8 @@ class GitHandlers:
     def _status(self, source: GitSource) -> SourceStatus:
         sources = self._sources()
         poll = sources.last_poll(source) if sources is not None else None
-        status = source_status(self._view, source, poll, self._backend.clock.now())
+        now, is_viewer = self._backend.clock.now(), current_caller().is_viewer
+        status = source_status(self._view, source, poll, now, is_viewer=is_viewer)
         if error := self._backend.access.listener.error:
             notice = f"Deploys and the webhook need the user API port, but {error}."
             status = replace(status, notices=(*status.notices, notice))

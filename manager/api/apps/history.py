@@ -1,4 +1,4 @@
-"""`/shoal/v1/apps/{app}/history` and `…/jobs`: an app's versions, and the runs of its jobs."""
+"""An app's versions, the runs of its jobs, and the output that explains a failure."""
 
 from collections.abc import Callable
 
@@ -9,6 +9,7 @@ from manager.api.backend import Backend
 from manager.apps.api_views.history import history, shown_failures
 from manager.apps.api_views.job_runs import job_names, job_runs
 from manager.apps.history.versions import missing_app, stored_versions
+from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
 from manager.state.lifecycle.dependencies import stored_dependencies
 from shoal.common.aio.pacing import paced
@@ -18,10 +19,13 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import history_routes
 from shoal.model.apps.names import service_name
 from shoal.model.errors import NotFound
+from shoal.model.states import TaskState
+
+_LIVE = (TaskState.STARTING, TaskState.RUNNING)
 
 
 class HistoryHandlers:
-    """Both mask again when they read, because a value may have been stored since."""
+    """They mask again when they read, because a value may have been stored since."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -62,12 +66,27 @@ class HistoryHandlers:
         jobs = paced([wanted] if wanted else names)
         return call.json([job_runs(view, app, job, now, mask) async for job in jobs])
 
+    @handles(history_routes.SERVICE_OUTPUT)
+    async def output(self, call: Call) -> web.StreamResponse:
+        """Return the lines that a command prints below a failure; none if the task is gone."""
+        # An idle manager does not need the masking.
+        from manager.apps.rollout.canary.task_output import task_output
+
+        operations = await self._backend.read(call)
+        view, wanted = operations.memory, call.text("task")
+        tasks = [
+            task
+            for task in view.tasks_of_service(find_service(view, call.parts["id"]).id)
+            if (task.id == wanted if wanted else task.status.state in _LIVE)
+            if task.status.container and task.status.container.container_id
+        ]
+        if not tasks:
+            return call.json([])
+        newest = max(tasks, key=lambda task: task.status.timestamp)
+        return call.json(await task_output(operations, self._backend.ask_agent, newest))
+
 
 def _mask(operations: Operations, app: str) -> Callable[[str], str]:
-    from manager.apps.message_masking import StoredValues  # not needed by an idle manager
+    from manager.apps.message_masking import AppValues  # not needed by an idle manager
 
-    view = operations.memory
-    specs = (
-        spec for version in stored_versions(view, app) for spec in version.services.values()
-    )
-    return StoredValues(view, operations.sealer, [app], specs).masked
+    return AppValues(operations.memory, operations.sealer, [app]).masked

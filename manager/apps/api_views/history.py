@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from datetime import datetime
 
 from manager.apps.history.failures import NO_REASON, failure_of, masked_and_bounded
+from manager.apps.history.git_deploys import HIDDEN
 from manager.apps.history.history_store import existing_history
 from manager.apps.history.releases import History
 from manager.apps.history.version_backups import kept_backups
@@ -80,8 +81,7 @@ def shown_failures(
             # COMPAT(stored 0.6): A leader before 0.7 stored no record.
             shown[version.number] = HistoryFailure(summary=NO_REASON)
         elif record is not None and record.is_from_git and is_viewer:
-            summary = "hidden from viewers, because it is a deploy from git"
-            shown[version.number] = HistoryFailure(summary=summary)
+            shown[version.number] = HistoryFailure(summary=HIDDEN)
         elif record is not None:
             record = masked_and_bounded(record, mask)
             shown[version.number] = HistoryFailure(

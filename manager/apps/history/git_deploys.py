@@ -5,9 +5,22 @@ from manager.state.data_locks import awaited_work
 from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
+from shoal.model.api.problems import OF_GIT
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
+
+HIDDEN = "hidden from viewers, because it is a deploy from git"
+"""What viewers get in place of the reason and the output of a failed deploy from git.
+
+These may quote the repository, such as a `RUN` line, and viewers cannot read its files.
+"""
+HIDDEN_REASON = f"The reason is {HIDDEN}."
+
+
+def is_of_commit(problem_id: str) -> bool:
+    """Whether a problem is that of a commit's deploy, whose reason viewers do not get."""
+    return problem_id.startswith(OF_GIT) and not problem_id.endswith("/source")
 
 
 def is_from_git(caller: Caller) -> bool:

@@ -13,6 +13,7 @@ from manager.apps.rollout.canary.task_output import last_lines
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.reporting.wording import failure_of
 from manager.apps.verdict.verdict import NOT_READY, Failed, ServiceVerdict, slow_task_of
+from manager.operations.operations import Operations
 from manager.state.lifecycle.first_starts import started_service
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
@@ -56,8 +57,9 @@ def not_ready(overdue: Sequence[ServiceFailure]) -> str:
 class SlowOutput:
     """Shows the output of one request's slow tasks."""
 
-    def __init__(self, view: View, ask_agent: AskAgent) -> None:
-        self._view = view
+    def __init__(self, operations: Operations, ask_agent: AskAgent) -> None:
+        self._operations = operations
+        self._view = operations.memory
         self._ask_agent = ask_agent
         self._read_at: dict[ServiceID, float] = {}
         self._shown: dict[ServiceID, list[tuple[str, str]]] = {}
@@ -81,6 +83,6 @@ class SlowOutput:
 
     async def _output(self, task: Task) -> list[tuple[str, str]]:
         try:
-            return await last_lines(self._ask_agent, task.node_id, task) if task.node_id else []
+            return await last_lines(self._operations, self._ask_agent, task)
         except ClusterError as error:
             return [("", f"(cannot read the output of its task: {error})")]

@@ -114,7 +114,7 @@ class Follower:
         self._check: RolloutCheck | None = None
         timeout = timedelta(seconds=self._seen.timeout if self._seen is not None else 0)
         self._watcher = Watcher(self._memory, replace(FOLLOW, timeout=timeout))
-        self._slow_output = SlowOutput(self._memory, ask_agent)
+        self._slow_output = SlowOutput(operations, ask_agent)
         self._overdue: tuple[ServiceFailure, ...] = ()
         self.email = ""
         self.has_work = True

@@ -11,7 +11,7 @@ from manager.access.settings import Settings
 from manager.access.tokens import Tokens
 from manager.access.users import Users
 from manager.agents.git_jobs import RunGitJob
-from manager.apps.message_masking import StoredValues
+from manager.apps.message_masking import AppValues
 from manager.automation.git.attempts import Progress, own_rollout
 from manager.automation.git.branches import Poll
 from manager.automation.git.credentials import remote_of
@@ -188,7 +188,7 @@ class Sources:
         )
 
         apps = (branch.app, review_scope(source.app)) if branch.is_review else (branch.app,)
-        values = StoredValues(self._memory, self._sealer, apps)
+        values = AppValues(self._memory, self._sealer, apps)
 
         def receive(event: GitEvent) -> None:
             if event.inputs or event.result:  # the job has read the variables since its start

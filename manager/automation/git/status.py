@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.history.git_deploys import is_removed, obstacle
+from manager.apps.history.git_deploys import HIDDEN, is_removed, obstacle
 from manager.automation.git.branches import Poll, branches_of, successor, unclaimed
 from manager.automation.git.credentials import fingerprint, uses_ssh
 from manager.automation.git.decider import failure_of
@@ -24,6 +24,13 @@ from shoal.model.git.sources import GitBranch, GitSource
 from shoal.model.ingress.routes import urls_of
 
 _WAITING_SHOWN = 20
+_WITHOUT_FAILURE = (
+    *LIVE,
+    BranchState.UNCONFIRMED,
+    BranchState.SKIPPED,
+    BranchState.ROLLED_BACK,
+)
+"""The states whose stored message is Shoal's own. A queued branch may keep an earlier one."""
 
 
 def existing_source(view: View, app: str) -> GitSource:
@@ -47,11 +54,14 @@ def find_branch(view: View, source: GitSource, name: str) -> GitBranch | None:
 
 
 def source_status(
-    view: View, source: GitSource, poll: Poll | None, now: datetime
+    view: View, source: GitSource, poll: Poll | None, now: datetime, *, is_viewer: bool
 ) -> SourceStatus:
     """Without `poll`, which only the leader has, it shows what is stored."""
     failure = failure_of(source, poll) if poll is not None else None
-    branches = {b.app: branch_status(view, source, b) for b in branches_of(view, source.app)}
+    branches = {
+        b.app: branch_status(view, source, b, is_viewer=is_viewer)
+        for b in branches_of(view, source.app)
+    }
     head = branches.pop(source.app, None)
     waiting = unclaimed(view, source, poll) if poll is not None else []
     more = len(waiting) - _WAITING_SHOWN
@@ -83,8 +93,10 @@ def source_status(
     )
 
 
-def branch_status(view: View, source: GitSource, branch: GitBranch) -> BranchStatus:
-    state, message = _outcome(view, source, branch)
+def branch_status(
+    view: View, source: GitSource, branch: GitBranch, *, is_viewer: bool
+) -> BranchStatus:
+    state, message = _outcome(view, source, branch, is_viewer=is_viewer)
     urls = {
         url for service in view.services_of_app(branch.app) for url in urls_of(service.spec)
     }
@@ -102,7 +114,9 @@ def branch_status(view: View, source: GitSource, branch: GitBranch) -> BranchSta
     )
 
 
-def _outcome(view: View, source: GitSource, branch: GitBranch) -> tuple[str, str]:
+def _outcome(
+    view: View, source: GitSource, branch: GitBranch, *, is_viewer: bool
+) -> tuple[str, str]:
     """Return the state and its message. What the user has done since is not stored."""
     if branch.state == BranchState.QUEUED or is_removed(view, branch):
         if why := obstacle(view, branch) or why_paused(view, source):
@@ -117,7 +131,10 @@ def _outcome(view: View, source: GitSource, branch: GitBranch) -> tuple[str, str
             BranchState.SKIPPED,
             f"replaced by version {other.number} ({other.source}); {again}",
         )
-    return branch.state, "" if branch.state == BranchState.DEPLOYING else branch.message
+    if branch.state == BranchState.DEPLOYING:
+        return branch.state, ""
+    is_hidden = is_viewer and branch.message and branch.state not in _WITHOUT_FAILURE
+    return branch.state, f"the reason is {HIDDEN}" if is_hidden else branch.message
 
 
 def _waiting(

@@ -3,7 +3,6 @@
 import asyncio
 import sys
 from collections.abc import Awaitable, Iterable
-from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -14,20 +13,19 @@ from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.progress.display import open_display, say, say_lines
 from shoal.cli.apps.registry_logins import with_login_advice
 from shoal.cli.apps.rollout import RolloutClient
-from shoal.cli.apps.targets import Target, app_status, list_replicas
-from shoal.cli.apps.tasks.log_reader import read_log
+from shoal.cli.apps.targets import app_status
 from shoal.cli.build.events import BuildFailed
 from shoal.cli.client.api import Client
 from shoal.cli.client.near_names import suggest_app
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import AppStatus, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.apps.deploys import AppStatus, ServiceFailure, Verdict
+from shoal.model.api.routes.history_routes import SERVICE_OUTPUT
 from shoal.model.api.routes.route import Route
 from shoal.model.apps.warnings import warning_of
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.port_ranges import with_ranges
 
-_LOG_LINES = 20
 _QUERY_SECONDS = 30
 
 
@@ -152,33 +150,14 @@ async def print_failure(client: Client, failure: ServiceFailure, verdict: Verdic
     if failure.log_lines or is_canary:
         _quote(failure.log_lines)
     elif service is not None:
+        path, query = SERVICE_OUTPUT.path(id=service.id), {"task": failure.task_id}
         try:
             async with asyncio.timeout(_QUERY_SECONDS):
-                await _print_last_output(client, service, failure.task_id)
+                _quote(await client.get(path, list[str], query=query))
         except (ClusterError, TimeoutError) as error:
-            say(f"  (cannot read its log: {str(error) or 'no answer'})")
+            say(f"  (cannot read its log: {str(error) or 'no answer'}; try `shoal logs`)")
     if failure.outcome:
         say_lines(failure.outcome)
-
-
-async def _print_last_output(client: Client, service: ServiceStatus, task_id: str) -> None:
-    """Print a task's log and last health check. Without an ID, use a running task."""
-    replicas = await list_replicas(client, Target([service]))
-    meant = (
-        candidate
-        for candidate in replicas
-        if (candidate.task_id == task_id if task_id else candidate.is_live)
-    )
-    replica = next(meant, None)
-    if replica is None or not replica.container_id:
-        return
-    async for lines in read_log(client, service, {"tail": str(_LOG_LINES)}, replica):
-        _quote(line.text.decode(errors="replace") for line in lines)
-    container = await client.get(f"/containers/{replica.container_id}/json", dict[str, Any])
-    checks = (container["State"].get("Health") or {}).get("Log")
-    if checks and checks[-1].get("ExitCode"):
-        say(f"Its last health check exited with status {checks[-1]['ExitCode']}.")
-        _quote(checks[-1].get("Output", "").splitlines()[-_LOG_LINES:])
 
 
 def _note_failure(failure: ServiceFailure) -> None:

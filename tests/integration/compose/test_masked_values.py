@@ -1,9 +1,10 @@
-"""An app's stored values are masked in the errors of its tasks and in its problems."""
+"""An app's values are masked in the errors of its tasks, its problems and commands' output."""
 
 import msgspec
 import pytest
 
-from manager.apps.message_masking import StoredValues
+from manager.apps.message_masking import AppValues
+from manager.apps.rollout.canary.task_output import failed_task, last_lines
 from manager.dispatcher.status import Report, StatusWriter
 from manager.monitoring import task_outputs
 from manager.monitoring.problem_watch import ProblemWatch
@@ -14,6 +15,7 @@ from manager.store.kv import Prefix, Put
 from shoal.model.apps.settings import AppSettings
 from shoal.model.changes import Update
 from shoal.model.errors import InvalidArgument
+from shoal.model.logs.search import LogEntry, LogPage
 from shoal.model.objects import ContainerStatus, NodeSession, TaskStatus
 from shoal.model.states import TaskState
 from tests.integration.compose.settings_app import SettingsApp, with_app
@@ -34,7 +36,7 @@ async def deployed(app: SettingsApp) -> None:
 
 
 def masked(app: SettingsApp, text: str) -> str:
-    return StoredValues(app.cluster.memory, app.operations.sealer, [APP]).masked(text)
+    return AppValues(app.cluster.memory, app.operations.sealer, [APP]).masked(text)
 
 
 async def fail(app: SettingsApp, error: str) -> TaskStatus:
@@ -118,3 +120,73 @@ async def test_refused_compose_file_names_the_variable(app: SettingsApp):
     with pytest.raises(InvalidArgument, match=r"\$\{KEY\}") as raised:
         await app.deploy("services: {web: {image: a, stop_grace_period: '${KEY}'}}")
     assert "paid" not in str(raised.value)
+
+
+WITH_FILES = """\
+services:
+  web:
+    image: web:${TAG}
+    env_file: web.env
+    environment:
+      MAPS: ${MAPS}
+      DB_HOST: ${DB_HOST}
+      DB_PORT: ${DB_PORT}
+      CACHE: ${CACHE}
+      DEBUG: ${DEBUG}
+      MODE: ${MODE}
+      FROM_CI: ${FROM_CI}
+      ADMIN_PASSWORD: written-in-the-file
+      GREETING: hello-everybody
+    deploy: {restart_policy: {condition: none}}
+"""
+FILES = {
+    ".env": "MAPS=a81f-77c2-maps\nDB_HOST=db-primary\nDB_PORT=5432\nDEBUG=true\n"
+    "CACHE=cache.example.com\nMODE=production\nTAG=build-2027-01\n",
+    "web.env": "HOOK=https://hooks.example.com/T01/B02/xyz\n",
+}
+
+
+async def deployed_with_files(app: SettingsApp) -> None:
+    assert (await app.deploy(WITH_FILES, FILES, {"FROM_CI": "ci-0123456789"})).succeeded
+
+
+@with_app
+async def test_values_that_are_not_stored_are_masked(app: SettingsApp):
+    await deployed_with_files(app)
+    text = "a81f-77c2-maps ci-0123456789 https://hooks.example.com/T01/B02/xyz"
+    assert masked(app, text) == "${MAPS} ${FROM_CI} ${HOOK}"
+    assert masked(app, "login written-in-the-file") == "login ${ADMIN_PASSWORD}"
+    status = await fail(app, 'exec: "a81f-77c2-maps": not found')
+    assert status.err == 'exec: "${MAPS}": not found'
+
+
+@with_app
+async def test_plain_settings_stay_readable(app: SettingsApp):
+    await deployed_with_files(app)
+    text = (
+        "web:build-2027-01 hello-everybody: host='db-primary' port=5432 debug=true"
+        " mode=production cache.example.com"
+    )
+    assert masked(app, text) == text
+
+
+@with_app
+async def test_right_and_wrong_password_of_a_url_look_the_same(app: SettingsApp):
+    await deployed_with_files(app)
+    for password in ("written-in-the-file", "a-wrong-guess"):
+        assert masked(app, f"amqp://shop:{password}@mq/1") == "amqp://shop:xxxxx@mq/1"
+
+
+@with_app
+async def test_output_of_a_failed_or_slow_task_is_masked_before_it_is_cut(app: SettingsApp):
+    await deployed_with_files(app)
+    (task,) = map(app.cluster.memory.task, app.cluster.running("web"))
+
+    async def answer(*_):
+        text = f"{'.' * 390}a81f-77c2-maps"
+        line = LogEntry(time="", task="", host="", stream="stderr", level="", text=text)
+        return 200, msgspec.json.encode(LogPage(lines=(line,)))
+
+    expected = f"{'.' * 390}${{MAPS}}"
+    assert await last_lines(app.operations, answer, task) == [("", expected)]
+    assert (await failed_task(app.operations, answer, task)).log_lines[0] == expected

@@ -258,7 +258,7 @@ class _CanaryRun:
         """Store the verdict with the task's output. Visitors do not wait for a slow node."""
         output = None
         if task is not None:
-            read = partial(failed_task, self._view, self._tools.ask_agent, task)
+            read = partial(failed_task, self._tools.operations, self._tools.ask_agent, task)
             try:
                 async with asyncio.timeout(_OUTPUT_SECONDS):
                     output = await read()

@@ -1,9 +1,10 @@
-"""Reads what a task has written: a failed candidate's before it is removed, or a slow one's."""
+"""Reads what a failed or slow task has written, masked, for a command or a canary's record."""
 
 import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.state.view import View
+from manager.apps.message_masking import AppValues
+from manager.operations.operations import Operations
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.canary.records import FailedTask
@@ -14,7 +15,7 @@ from shoal.model.objects import Task
 from shoal.model.states import TaskState
 
 _SECONDS = 10.0
-_LINES = 15
+_LINES = 20
 _LINE_LENGTH = 400
 
 
@@ -35,19 +36,11 @@ class _Container(msgspec.Struct, frozen=True, rename="pascal"):
     state: _State
 
 
-async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask:
-    """Return the task with its last log lines, and the output of a failed health check."""
+async def failed_task(operations: Operations, ask_agent: AskAgent, task: Task) -> FailedTask:
+    """Return the task with its output, in lines that are short enough to store."""
     is_placed = task.node_id is not None and task.status.state > TaskState.PENDING
-    node = view.node(task.node_id) if task.node_id and is_placed else None
-    lines: list[str] = []
-    if node is not None:
-        queries = NodeQueries(ask_agent, _SECONDS)
-        try:
-            lines += (text for _, text in await last_lines(ask_agent, node.id, task))
-            if container := task.status.container:
-                lines += await _failed_check(queries, node.id, container.container_id)
-        except ClusterError as error:
-            lines.append(f"(cannot read the output of its task: {error})")
+    node = operations.memory.node(task.node_id) if task.node_id and is_placed else None
+    lines = await task_output(operations, ask_agent, task) if node is not None else []
     return FailedTask(
         id=task.id,
         name=task.name,
@@ -56,12 +49,36 @@ async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask
     )
 
 
-async def last_lines(ask_agent: AskAgent, node: NodeID, task: Task) -> list[tuple[str, str]]:
+async def task_output(operations: Operations, ask_agent: AskAgent, task: Task) -> list[str]:
+    """Return a task's last log lines, and the output of a failed health check."""
+    if task.node_id is None:
+        return []
+    lines: list[str] = []
+    try:
+        lines += (text for _, text in await _log(ask_agent, task.node_id, task))
+        if (container := task.status.container) and container.container_id:
+            queries = NodeQueries(ask_agent, _SECONDS)
+            lines += await _failed_check(queries, task.node_id, container.container_id)
+    except ClusterError as error:
+        lines.append(f"(cannot read the output of its task: {error})")
+    mask = AppValues.of_task(operations.memory, operations.sealer, task).masked
+    return list(map(mask, lines))
+
+
+async def last_lines(
+    operations: Operations, ask_agent: AskAgent, task: Task
+) -> list[tuple[str, str]]:
     """Return the time and the text of each of a task's last log lines."""
+    lines = await _log(ask_agent, task.node_id, task) if task.node_id else []
+    mask = AppValues.of_task(operations.memory, operations.sealer, task).masked
+    return [(time, mask(text)[:_LINE_LENGTH]) for time, text in lines]
+
+
+async def _log(ask_agent: AskAgent, node: NodeID, task: Task) -> list[tuple[str, str]]:
     search = msgspec.json.encode(LogSearch(task=task.id, limit=_LINES))
     target = build_target(HOST_LOG_SEARCH.path(), query={"query": search})
     page = await NodeQueries(ask_agent, _SECONDS).read(node, target, LogPage)
-    return [(line.time, line.text[:_LINE_LENGTH]) for line in page.lines[-_LINES:]]
+    return [(line.time, line.text) for line in page.lines[-_LINES:]]
 
 
 async def _failed_check(queries: NodeQueries, node: NodeID, container: str) -> list[str]:

@@ -5,7 +5,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.history.failures import failed_services, masked_and_bounded, new_failure
-from manager.apps.message_masking import StoredValues
+from manager.apps.message_masking import AppValues
 from manager.state.keyed_changes import put
 from manager.state.view import View
 from manager.store.encryption import Sealer
@@ -32,5 +32,5 @@ def recording_failure(
     ]
     summary = failed_services(services) if services else result.summary
     record = new_failure(view, version, summary, services, now)
-    values = StoredValues(view, sealer, [rollout.app], version.services.values())
+    values = AppValues(view, sealer, [rollout.app])
     return (put(view, masked_and_bounded(record, values.masked)),)

@@ -18,6 +18,13 @@ from shoal.cli.build.services import BuiltImage, build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.implied_project import FALLBACK_IMAGE, with_fallback_server
 from shoal.cli.compose.project import Project
+from shoal.common.masked_text import (
+    TextMask,
+    has_secret_name,
+    masking_errors,
+    possible_secrets,
+    references,
+)
 from shoal.model.api.apps.deploys import Progress
 from shoal.model.errors import NotFound
 from shoal.model.formats.wording import first_names
@@ -35,7 +42,31 @@ async def build_images(
     no_cache: bool,
     pull: bool,
 ) -> dict[str, BuiltImage]:
-    rows = _Rows(display)
+    """Build the images. Their output and errors do not show the project's values."""
+    values = (
+        {name: value for name, value in project.environment.items() if has_secret_name(name)},
+        possible_secrets(project.written.variables if project.written else {}),
+        project.variables.stored,
+    )
+    mask = TextMask(references(*values))
+    try:
+        with masking_errors(*values):
+            rows = _Rows(display, mask)
+            return await _build(client, project, names, rows, no_cache=no_cache, pull=pull)
+    except BuildFailed as error:
+        error.last_lines = tuple(map(mask.apply, error.last_lines))
+        raise
+
+
+async def _build(
+    client: Client,
+    project: Project,
+    names: Sequence[str],
+    rows: "_Rows",
+    *,
+    no_cache: bool,
+    pull: bool,
+) -> dict[str, BuiltImage]:
     try:
         built = await build_services(
             client, project, names, rows.report, no_cache=no_cache, pull=pull
@@ -45,7 +76,9 @@ async def build_images(
         if fallback is None or not await _has_image(client, FALLBACK_IMAGE):
             rows.fail(error.service)
             raise
-        display.note(f"Caddy's image cannot be pulled, so {FALLBACK_IMAGE} serves the site.")
+        rows.display.note(
+            f"Caddy's image cannot be pulled, so {FALLBACK_IMAGE} serves the site."
+        )
         built = await build_services(
             client, fallback, names, rows.report, no_cache=no_cache, pull=False
         )
@@ -56,19 +89,20 @@ async def build_images(
 class _Rows:
     """Shows the progress events of sequential builds."""
 
-    def __init__(self, display: Display) -> None:
-        self._display = display
+    def __init__(self, display: Display, mask: TextMask) -> None:
+        self.display = display
+        self._masked = mask.apply
         self._current = ""
         self._shared: dict[str, str] = {}
         self.failed_step = ""
 
     def move_on(self, service: str) -> None:
         if self._current not in ("", service):
-            self._display.update(replace(self._result(self._current, "Built"), done=True))
+            self.display.update(replace(self._result(self._current, "Built"), done=True))
         self._current = service
 
     def fail(self, service: str) -> None:
-        self._display.update(replace(self._result(service, "Error"), failed=True))
+        self.display.update(replace(self._result(service, "Error"), failed=True))
 
     def _result(self, service: str, state: str) -> Progress:
         detail = self._shared.get(service, "")
@@ -79,16 +113,16 @@ class _Rows:
         match event:
             case Output():
                 for line in event.text.splitlines():
-                    self._display.output(service, line)
+                    self.display.output(service, self._masked(line))
             case Shared():
                 self._shared[service] = f"also for {first_names(event.services, _NAMED)}"
             case BuildWarning():
-                self._display.note(f"{service}: {event.text}")
+                self.display.note(f"{service}: {self._masked(event.text)}")
             case Step(state="failed"):
                 self.failed_step = self.failed_step or event.name
             case _:
-                if detail := _detail(event):
-                    self._display.update(
+                if detail := self._masked(_detail(event)):
+                    self.display.update(
                         Progress(kind="image", name=service, state="Building", detail=detail)
                     )
 

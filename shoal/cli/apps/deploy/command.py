@@ -57,7 +57,6 @@ from shoal.cli.compose import implied_project
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.watch.rules import watch_rules
 from shoal.common.compose.file_reader import STDIN
-from shoal.common.masked_text import masking_errors
 from shoal.model.api.apps.deploys import DeployRequest, Verdict
 from shoal.model.api.apps.review_apps import ReviewRequest
 from shoal.model.api.routes.shoal_routes import (
@@ -241,10 +240,9 @@ async def _with_built_images(
     display: Display,
 ) -> DeployRequest:
     names = request.unbuilt
-    with masking_errors(project.variables.stored):
-        built = await build_images(
-            client, project, names, display, no_cache=options.no_cache, pull=options.pull
-        )
+    built = await build_images(
+        client, project, names, display, no_cache=options.no_cache, pull=options.pull
+    )
     if publishes_exposed_ports(project):
         exposed = await exposed_ports(client, built[implied_project.SERVICE])
         project = await with_implied_ports(client, project, exposed, display.note)

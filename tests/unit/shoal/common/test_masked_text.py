@@ -8,7 +8,13 @@ import pytest
 from yarl import URL
 
 from shoal.common.error_text import printable, shortened
-from shoal.common.masked_text import TextMask, mask_credentials, mask_passwords, masking_errors
+from shoal.common.masked_text import (
+    TextMask,
+    mask_credentials,
+    mask_passwords,
+    masking_errors,
+    possible_secrets,
+)
 from shoal.model.errors import InvalidArgument
 
 
@@ -86,7 +92,7 @@ def test_short_and_common_values_leave_a_sentence_alone(value):
         ("no file /etc/passwords or /password.txt", "no file /etc/passwords or /password.txt"),
         ("'password' and \"password\"", "'${A}' and \"${A}\""),
         ("https://a.test/password?key=password: 404", "https://a.test/${A}?key=${A}: 404"),
-        ("db://me:password@db", "db://me:${A}@db"),
+        ("db://me:password@db", "db://me:xxxxx@db"),
     ],
 )
 def test_word_is_masked_only_where_it_stands_as_a_value(text, shown):
@@ -140,3 +146,43 @@ def test_masked_error_keeps_its_refusals():
         "no ${A}\nno image",
         ["no ${A}", "no image"],
     )
+
+
+@pytest.mark.parametrize(
+    ("text", "shown"),
+    [
+        ("cannot reach redis://:p@ss@cache:6379", "cannot reach redis://:xxxxx@cache:6379"),
+        (
+            "amqp://a:b@mq failed for me@example.com",
+            "amqp://a:xxxxx@mq failed for me@example.com",
+        ),
+        ("http://db:5432 refused me@example.com", ""),
+        ('{"url":"http://db:5432","user":"me@example.com"}', ""),
+        ("docker-image://alpine:3@sha256:0123", ""),
+    ],
+)
+def test_unknown_password_of_a_url_is_masked(text: str, shown: str) -> None:
+    assert TextMask({}).apply(text) == (shown or text)
+
+
+@pytest.mark.parametrize(
+    ("entry", "is_secret"),
+    [
+        ("DB_PASSWORD=letmein", True),
+        ("PASSWORD_DB=my.own.words", True),
+        ("SECRET_KEY_BASE=12345", True),
+        ("HOOK=https://hooks.example.com/T01/xyz", True),
+        ("DB=postgres://shop:pw@db", True),
+        ("SEED=/x9Qk+Zr81hA", True),
+        ("PASSWORD_FILE=/run/secrets/db", False),
+        ("KEYCLOAK_URL=https://login.example.com", False),
+        ("POSTGRES_DB=shop_production", False),
+        ("BROKER=kafka-1:9092", False),
+        ("GATEWAY=192.168.1.1", False),
+        ("TZ=Europe/Berlin", False),
+        ("PWD=/home/Me/shop", False),
+    ],
+)
+def test_plain_settings_are_no_possible_secrets(entry: str, *, is_secret: bool) -> None:
+    name, _, value = entry.partition("=")
+    assert bool(possible_secrets({name: value})) is is_secret

@@ -6,9 +6,17 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.automation.git.logs import stored_lines
+from manager.monitoring.alerts.rules import alert_of
+from manager.store.codec import encode
+from manager.store.keys import status_key
+from manager.store.kv import Put
+from shoal.model.api.routes.history_routes import SERVICE_OUTPUT
+from shoal.model.changes import Create
 from shoal.model.git.jobs import Failed
+from shoal.model.objects import ContainerStatus
 from tests.doubles.git_jobs import person
-from tests.unit.manager.automation.git.git_cluster import GitCluster, with_git
+from tests.unit.manager.apps.canary_cluster import LOG_LINE
+from tests.unit.manager.automation.git.git_cluster import GitCluster, deployed, with_git
 
 VIEWER = person("vera", "viewer")
 DOWNLOAD = "cannot build web: https://maps.test/?key={}: status 404"
@@ -20,7 +28,7 @@ async def set_key(cluster: GitCluster, value: str, app: str = "shop") -> None:
 
 async def stored_and_shown(cluster: GitCluster, app: str = "shop") -> str:
     log = stored_lines(cluster.memory, cluster.manager.sealer, app)
-    shown = (await cluster.status(caller=VIEWER), await cluster.problems(), log)
+    shown = (await cluster.status(), await cluster.problems(), log)
     return msgspec.json.encode(shown).decode()
 
 
@@ -73,3 +81,40 @@ async def test_job_log_is_masked_when_it_is_stored(cluster: GitCluster):
     await asyncio.sleep(30)
     assert "${KEY}" in (shown := await stored_and_shown(cluster))
     assert "paid" not in shown
+
+
+@with_git
+async def test_command_gets_the_masked_output_of_a_task(cluster: GitCluster):
+    await set_key(cluster, LOG_LINE)
+    await deployed(cluster)
+    (service,) = cluster.memory.services_of_app("shop")
+    (task,) = cluster.shop.running("web")
+    container = ContainerStatus(container_id="c")
+    status = encode(replace(cluster.memory.task(task).status, container=container))
+    stored = await cluster.manager.kv.txn((), (Put(status_key(task).encode(), status),))
+    await cluster.memory.wait_for(stored.revision)
+    cluster.manager.outside.ask_agent = cluster.canaries._answer
+    path = SERVICE_OUTPUT.path(id=service.id)
+    for query, lines in (("", ["${KEY}"]), (f"?task={task}", ["${KEY}"]), ("?task=gone", [])):
+        (answer,) = await cluster.send("GET", path + query)
+        assert msgspec.json.decode(answer)[:1] == lines
+
+
+@with_git
+async def test_viewer_learns_that_a_build_has_failed_but_not_why(cluster: GitCluster):
+    cluster.git.build_failure = Failed(message="cannot build web: RUN ./private-step")
+    await cluster.add()
+    await asyncio.sleep(30)
+    (problem,) = await cluster.problems()
+    now = cluster.manager.clock.now()
+    await cluster.manager.write(Create(replace(alert_of(problem, "a", now), resolved_at=now)))
+    for caller in (person("dan", "deployer"), VIEWER, person("val", "viewer", "shop")):
+        answers = (
+            await cluster.send("GET", "shop/git", caller=caller),
+            await cluster.send("GET", "/shoal/v1/git", caller=caller),
+            await cluster.send("GET", "/shoal/v1/alerts", caller=caller),
+            await cluster.problems(caller),
+        )
+        for answer in map(str, answers):
+            assert ("private-step" in answer) is not caller.is_viewer
+            assert ("hidden from viewers" in answer) is caller.is_viewer

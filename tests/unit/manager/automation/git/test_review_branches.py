@@ -134,7 +134,7 @@ async def test_branch_that_is_about_to_get_its_review_app_is_queued(cluster) -> 
     await cluster.add(**REVIEWS)
     source, now = existing_source(cluster.memory, "shop"), cluster.manager.clock.now()
     poll = Poll(now, Branches({**cluster.git.heads, "new": "0" * 40}))
-    (review,) = source_status(cluster.memory, source, poll, now).reviews
+    (review,) = source_status(cluster.memory, source, poll, now, is_viewer=False).reviews
     assert review.state == "queued"
 
 
