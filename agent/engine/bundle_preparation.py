@@ -22,7 +22,7 @@ from agent.engine.logging.settings import is_kept
 from agent.engine.mounts import project_volumes, propagation, requests
 from agent.engine.mounts.host_flags import fit_local_bind, fit_remote_bind
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
-from agent.engine.mounts.volumes_with_options import VolumeMounts
+from agent.engine.mounts.volumes_with_options import VolumeMounts, local_volume_names
 from agent.engine.networks import hosts_and_resolv_conf
 from agent.engine.networks.links import Links
 from agent.engine.records import Record
@@ -113,6 +113,7 @@ class BundlePreparer:
 
     async def mount(self, container: Container) -> None:
         """Mount the container's root, volumes and images; fill new volumes from the image."""
+        await self.plugin_mounts.volume_disks.check(local_volume_names([container.record]))
         container.change(mounts=self.volumes.locate(container.record))
         await self.plugin_mounts.shares.check(self.volumes.host_paths(container.record))
         await self.remember_shares([container.record])
@@ -121,8 +122,9 @@ class BundlePreparer:
             await self._mount_others(container, root)
 
     async def remember_shares(self, records: Iterable[Record]) -> None:
-        """Expect the shares that containers use, unless those are gone after one run."""
-        lasting = (record for record in records if not record.host_config.auto_remove)
+        """Expect the shares and disks of containers, unless those are gone after one run."""
+        lasting = [record for record in records if not record.host_config.auto_remove]
+        await self.plugin_mounts.volume_disks.remember(local_volume_names(lasting))
         await self.plugin_mounts.shares.remember(
             bound.path for record in lasting for bound in self.volumes.host_paths(record)
         )

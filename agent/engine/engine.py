@@ -6,6 +6,7 @@ containers.
 """
 
 import asyncio
+import contextlib
 import functools
 import random
 from collections import Counter
@@ -70,6 +71,7 @@ from agent.network import desired_state
 from agent.network.host_network import HostNetwork
 from agent.plugins.discovery import locations_of
 from agent.plugins.host import HostPlugins
+from agent.plugins.shares import ShareNotMounted
 from agent.runtime.runtime import Attachment, Runtime
 from agent.volumes.local_driver import Volumes
 from agent.volumes.seeding.seeding_queue import SeedingQueue
@@ -315,13 +317,16 @@ class Engine:
                 continue
             self._restore(loaded)
         await self.dockerenv.adopt(self.registry)
-        await asyncio.to_thread(
-            keep_lost_volumes, self.registry, self.volumes, self.damaged_files
-        )
+        with contextlib.suppress(ShareNotMounted):  # nothing is lost: containers wait for it
+            await self.plugins.volume_disks.check([""])
+            await asyncio.to_thread(
+                keep_lost_volumes, self.registry, self.volumes, self.damaged_files
+            )
         await asyncio.to_thread(
             container_remove.delete_orphan_bundles, self._settings.bundles, self.registry
         )
         await self._preparer.remember_shares(container.record for container in self.registry)
+        await self.plugins.volume_disks.remember(volume.name for volume in self.volumes)
         known = {container.id for container in self.registry}
         await asyncio.to_thread(self._preparer.prepared_mounts.unmount_orphans, known)
         await asyncio.to_thread(monitor_files.restore, directory, known)

@@ -1,4 +1,4 @@
-"""Reads which shares the host mounts at boot, from fstab and systemd's units. Blocking."""
+"""Reads which shares and disks the host mounts at boot, from fstab and units. Blocking."""
 
 import os
 import re
@@ -6,18 +6,21 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.plugins.remote_mounts import is_remote_filesystem
 from shoal.common.linux.mountinfo import unescaped_path
 from shoal.model.volumes.local_volumes import is_network_filesystem
 
 AUTOMOUNT = "autofs"
+WITHOUT_DATA = frozenset({"tmpfs", "ramfs", "devtmpfs", "swap", "squashfs"})
+"""The local file systems that keep no data over a reboot."""
 _ENABLED = ("*.wants/*mount", "*.requires/*mount")
 _SETTING = re.compile(r"^[ \t]*(Where|Type)[ \t]*=[ \t]*(.*?)\s*$", re.MULTILINE)
 
 
 class Share(Struct, frozen=True):
-    """A mount that another machine or program serves.
+    """A mount that another machine or program serves, or a local disk.
 
     Attributes:
         declared_in: the file that has the host mount it at boot, if there is one.
@@ -26,6 +29,11 @@ class Share(Struct, frozen=True):
     point: Path
     filesystem: str
     declared_in: Path | None = None
+    is_disk: bool = False
+
+    @property
+    def noun(self) -> str:
+        return "disk" if self.is_disk else "share"
 
     @property
     def is_on_network(self) -> bool:
@@ -34,13 +42,16 @@ class Share(Struct, frozen=True):
 
 
 def declared_shares(etc: Path) -> list[Share]:
-    """Return the shares of `etc/fstab` and of the enabled mount and automount units."""
+    """Return the shares and disks of `etc/fstab` and of the enabled (auto)mount units."""
     return [
-        share
+        replace(share, is_disk=not _is_share(share.filesystem))
         for share in (*_of_fstab(etc / "fstab"), *_of_units(etc / "systemd/system"))
-        if share.point.is_absolute()
-        if is_remote_filesystem(share.filesystem) or is_network_filesystem(share.filesystem)
+        if share.point.is_absolute() and share.filesystem not in WITHOUT_DATA
     ]
+
+
+def _is_share(filesystem: str) -> bool:
+    return is_remote_filesystem(filesystem) or is_network_filesystem(filesystem)
 
 
 def _of_fstab(file: Path) -> Iterator[Share]:

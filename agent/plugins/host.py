@@ -15,6 +15,7 @@ from agent.plugins.registry import PluginRegistry
 from agent.plugins.remote_mounts import RemoteMounts
 from agent.plugins.shares import Shares
 from agent.plugins.survey import VolumeSurvey
+from agent.plugins.volume_disks import VolumeDisks
 from agent.plugins.volume_records import VolumeRecords
 from agent.plugins.volumes import PluginVolumes
 from agent.volumes.local_driver import Volumes
@@ -51,6 +52,7 @@ class HostPlugins:
         self.records = VolumeRecords(state / state_records.PLUGIN_VOLUMES, files, local)
         self.children = MountChildren()
         self.shares = Shares(state, files, self.children, self.remote_mounts)
+        self.volume_disks = VolumeDisks(self.shares, local)
         scopes = {volume.driver: volume.scope for volume in self.records}
         survey = VolumeSurvey(self.registry, scopes, state / state_records.PLUGIN_LISTS, files)
         self.volumes = PluginVolumes(

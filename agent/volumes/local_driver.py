@@ -89,10 +89,8 @@ class Volumes:
         remove_tree_if_possible(directory / STAGING)
         self._volumes: dict[str, Volume] = {}
         self.outdated: dict[str, OutdatedVolume] = {}
-        for entry in directory.glob("*"):
-            with contextlib.suppress(InvalidArgument):  # such as lost+found
-                check_volume(entry.name, "", {})
-                self._load(entry.name)
+        for name in self._stored_names():
+            self._load(name)
         self.written: set[str] = set()
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
@@ -260,6 +258,23 @@ class Volumes:
             self._load(name)
             self._changes += 1
             sync_directory(self.directory)
+
+    def load_late(self) -> None:
+        """Read the volumes that were missing at the start, because their disk was."""
+        with self._lock:
+            for name in self._stored_names():
+                if (name not in self or self.is_unread(name)) and name not in self.changing:
+                    self._load(name)
+            self._changes += 1
+        self._report_now()
+
+    def _stored_names(self) -> list[str]:
+        names = []
+        for entry in self.directory.glob("*"):
+            with contextlib.suppress(InvalidArgument):  # such as lost+found
+                check_volume(entry.name, "", {})
+                names.append(entry.name)
+        return names
 
     def _load(self, name: str) -> None:
         if (placeholder := placeholders.read(self.directory / name)) is not None:

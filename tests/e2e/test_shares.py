@@ -94,7 +94,7 @@ def test_containers_wait_for_their_share_and_never_write_under_it(
     assert problem in status
     assert f"{nas}/new/app would get the local disk" in " ".join(status.split())
     plan = shoal(node, "m1", "deploy", "--name=a", f"-f{file}", "--dry-run")
-    assert f"is in the share {nas}, which is not mounted on m1" in plan
+    assert f"is in {nas}, which is not mounted on m1" in plan
     refusal = docker("run", "--rm", f"-v{nas}/other:/data", "busybox", "true", check=False)
     assert f"share {nas} is not mounted (fuse.rclone)" in refusal
     assert not list(nas.iterdir())

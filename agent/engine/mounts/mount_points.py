@@ -66,12 +66,14 @@ class MountPoints:
         for mount in self._volumes_from(host, container):
             found[mount.destination] = mount
         taken = {*found, *tmpfs_destinations}
-        adopted = self._volumes.adopted_by(service)
-        all_requested = [
-            _with_adopted(requested, adopted)
+        wanted = [
+            requested
             for requested in requests.requested_mounts(config, host)
             if requested.explicit or requested.destination not in taken
         ]
+        await self.plugins.volume_disks.check(r.name for r in wanted if r.type == "volume")
+        adopted = self._volumes.adopted_by(service)
+        all_requested = [_with_adopted(requested, adopted) for requested in wanted]
         for requested in all_requested:
             if requested.destination in tmpfs_destinations:
                 raise InvalidArgument(f"Duplicate mount point: {requested.destination}")

@@ -40,6 +40,7 @@ class PluginVolumeMounts:
         self._plugins = plugins
         self.children = plugins.children
         self.shares = plugins.shares
+        self.volume_disks = plugins.volume_disks
         self.prepared = prepared
 
     async def mount(self, container: Container, root: Path) -> None:

@@ -8,7 +8,7 @@ calls `add_running` for each running container before any unmount. Called by
 
 import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -26,6 +26,12 @@ from agent.volumes.records import Volume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.model.container import BindOptions
 from shoal.model.errors import ClusterError, NotFound, Unavailable
+
+
+def local_volume_names(records: Iterable[Record]) -> list[str]:
+    """Return the names of the containers' volumes, except those of plugins."""
+    mounts = (mount for record in records for mount in record.mounts)
+    return [mount.name for mount in mounts if mount.type == "volume" and not mount.is_of_plugin]
 
 
 class VolumeMounts:

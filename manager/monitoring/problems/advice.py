@@ -42,6 +42,9 @@ _RESERVATIONS = {
 _LEAST_MIB = 6
 """The smallest memory reservation that a spec accepts, in MiB."""
 
+_LACKS_MOUNT = (Why.WAITS_FOR_DISK, Why.WAITS_FOR_SHARE)
+"""No edit of the service helps, and the task's message has the remedy."""
+
 
 def advice(
     view: View, standings: Sequence[Standing], cause: Cause, task: Task | None
@@ -147,7 +150,7 @@ def _against_failure(
         yield make.edit_health_check()
     elif cause.kind is ProblemKind.OUT_OF_MEMORY and task and (limit := memory_limit(task)):
         yield raise_memory_limit(make, limit)
-    else:
+    elif not (task and parse_cause(task.status.err).kind in _LACKS_MOUNT):
         yield make.edit()
     if standing.tasks.given_up and not (make.has_app and job_schedule(standing.service.spec)):
         yield make.start()

@@ -75,8 +75,9 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
     if (not error or may_be_starting) and not task.ended:
         return None
-    if stored.kind is Why.WAITS_FOR_SHARE:
-        summary = f"it waits for share {stored.subject}"
+    if stored.kind in (Why.WAITS_FOR_SHARE, Why.WAITS_FOR_DISK):
+        noun = "disk" if stored.kind is Why.WAITS_FOR_DISK else "share"
+        summary = f"it waits for {noun} {stored.subject}"
         return Cause(ProblemKind.CANNOT_START, summary, sentences(f"A task {error}"))
     if _is_disk_full(task, output):
         reason = sentences(f"A task could not write: {trouble_of(task)}")

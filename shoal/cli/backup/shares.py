@@ -1,4 +1,4 @@
-"""`shoal volume forget-share`: lets a node's containers do without a share that is gone."""
+"""`shoal volume forget-share`: lets a node's containers do without a lost share or disk."""
 
 import argparse
 
@@ -10,9 +10,9 @@ from shoal.model.api.routes.shoal_routes import SHARE_FORGET
 
 
 def add_commands(commands: Subcommands) -> None:
-    text = "stop waiting for a share that a node no longer mounts, and use its local disk"
+    text = "stop waiting for a share or disk that a node no longer mounts"
     parser = add_command(commands, "forget-share", text)
-    parser.add_argument("path", metavar="PATH", help="the share's mount point")
+    parser.add_argument("path", metavar="PATH", help="the mount point")
     parser.add_argument(
         "--node", metavar="NODE", default="", help="the node (default: the connected one)"
     )

@@ -74,7 +74,8 @@ class ProblemKind(StrEnum):
     """Two or more tasks in a row crashed, or a daemon or a part of the agent keeps failing."""
     CANNOT_START = "cannot-start"
     """A node could not start a task, and no other task runs in its place. Also reported while a
-    task waits for a [network share](docs/reference/bind-mounts.md#network-shares).
+    task waits for a [network share](docs/reference/bind-mounts.md#network-shares) or a
+    [data disk](docs/reference/bind-mounts.md#data-disks).
     """
     TASK_FAILED = "task-failed"
     """A task exited, and none runs in its place; or the last run of a [cron

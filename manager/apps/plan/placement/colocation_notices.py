@@ -73,7 +73,7 @@ def share_warnings(view: View, needs: Sequence[PathNeed]) -> Iterator[str]:
         for share in sorted({state.missing_share for state in states.values()} - {""}):
             nodes = [node for node, state in states.items() if state.missing_share == share]
             yield (
-                f"service {short_name(need.member.spec)}: {need.path} is in the share {share},"
+                f"service {short_name(need.member.spec)}: {need.path} is in {share},"
                 f" which is not mounted on {node_names(view, nodes)}. Tasks there wait until"
                 " it is"
             )

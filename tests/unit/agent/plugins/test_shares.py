@@ -27,7 +27,9 @@ broken
 
 def test_fstab_declares_the_shares_that_are_mounted_without_a_user(tmp_path: Path) -> None:
     (tmp_path / "fstab").write_bytes(FSTAB.encode() + b"# \xff\n")
-    assert [(str(share.point), share.filesystem) for share in declared_shares(tmp_path)] == [
+    found = declared_shares(tmp_path)
+    assert [str(share.point) for share in found if share.is_disk] == ["/", "/mnt/disk"]
+    assert [(str(share.point), share.filesystem) for share in found if not share.is_disk] == [
         ("/mnt/nfs", "nfs4"),
         ("/mnt/my files", "cifs"),
         ("/mnt/ssh", "fuse.sshfs"),
@@ -50,6 +52,7 @@ def test_enabled_mount_and_automount_units_declare_shares(tmp_path: Path) -> Non
         ("/mnt/a", "mnt-a.mount"),
         ("/mnt/b", "mnt-b.automount"),
         ("/mnt/c", "mnt-c.mount"),
+        ("/mnt/disk", "mnt-disk.mount"),
     ]
 
 

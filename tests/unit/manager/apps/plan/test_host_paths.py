@@ -320,5 +320,5 @@ async def test_deploy_warns_of_an_unmounted_share_and_does_not_pin_its_path(
     shop.node_files.states["m1"]["/nfs/a"] = mounted
     shop.node_files.states["w1"]["/nfs/a"] = replace(mounted, missing_share="/nfs")
     await shop.deploy(app(web=service(bind("/nfs/a"))))
-    assert "/nfs/a is in the share /nfs, which is not mounted on w1. Tasks" in shop.notices
+    assert "/nfs/a is in /nfs, which is not mounted on w1. Tasks" in shop.notices
     assert "pinned" not in shop.notices
