@@ -1,7 +1,7 @@
 """Creates, updates, rolls back and removes services. Orchestrators change their tasks."""
 
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -173,12 +173,18 @@ class Services:
 
         return await self._writer.write(decide, len(encode(request.spec)))
 
-    async def remove(self, name_or_id: str) -> None:
-        """Remove a service; the orchestrators then stop its tasks."""
+    async def remove(
+        self, name_or_id: str, keeping: Callable[[Service], Iterable[Change]] = lambda _: ()
+    ) -> None:
+        """Remove a service; the orchestrators then stop its tasks.
+
+        `keeping` returns the changes that keep the service's data, for the same transaction.
+        """
 
         def decide() -> tuple[Group, None]:
             service = find_service(self._memory, name_or_id)
-            return Group((Delete(service),), f"service {service.spec.name} removed"), None
+            changes = (Delete(service), *keeping(service))
+            return Group(changes, f"service {service.spec.name} removed"), None
 
         await self._writer.write(decide)
 

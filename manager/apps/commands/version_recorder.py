@@ -19,6 +19,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.version_notes import noting
 from manager.apps.history.versions import next_version, stored_versions
 from manager.apps.rollout.scaling import client_update
+from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
 from manager.operations.services import ServiceUpdate, Storing
@@ -102,12 +103,18 @@ class VersionRecorder:
             return await self._operations.services.update(name_or_id, request, storing)
 
     async def remove(self, name_or_id: str) -> None:
-        """Remove a service. A full store accepts only a transaction that just deletes."""
+        """Remove a service, but not the anonymous volumes that were kept as its data.
+
+        The note has its own transaction, because a full store accepts only deletions.
+        """
         await self._operations.barrier.wait()
         spec, caller = find_service(self._memory, name_or_id).spec, current_caller()
         if app := app_of(spec.labels):
             await self._batch_for(app, spec.name, is_of_stack=False)
-        await self._operations.services.remove(name_or_id)
+        await self._operations.services.remove(
+            name_or_id,
+            lambda service: keeping_anonymous_volumes(self._memory, service, self._clock.now()),
+        )
         if app and self._memory.services_of_app(app):
             records = AppRecords(self._operations, self._clock, app)
             await records.write(lambda: self._noting(self._memory, app, caller))
