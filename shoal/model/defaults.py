@@ -227,6 +227,8 @@ def default_update_config(order: UpdateOrder, action: FailureAction) -> UpdateCo
 def has_default_update_config(spec: ServiceSpec) -> bool:
     """Whether `shoal deploy` chose the service's `update_config`, and not its user."""
     order, actions = update_rule(spec).order, (FailureAction.ROLLBACK, FailureAction.CONTINUE)
+    if order is UpdateOrder.START_FIRST and spec.rollback_config is None:
+        return False  # the default comes with a `rollback_config`
     return any(spec.update_config == default_update_config(order, action) for action in actions)
 
 

@@ -29,7 +29,7 @@ services:
     depends_on: [db]
     secrets: [key]
     deploy:
-      update_config: {monitor: 1s}
+      update_config: {monitor: 1s, failure_action: rollback}
       placement: {constraints: [node.hostname == w1]}
 secrets:
   key: {file: ./key.txt, labels: {shoal.replace: "true"}}

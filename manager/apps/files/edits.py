@@ -35,13 +35,14 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.manual import with_open_replicas
 from shoal.model.autoscaling.settings import scale_settings
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
-from shoal.model.defaults import image_of, mounts_in
+from shoal.model.defaults import image_of, mounts_in, update_rule
 from shoal.model.git.review_document import review_document, service_routes
 from shoal.model.git.reviews import REVIEW_LABEL
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, SHARE_VOLUMES, flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
+from shoal.model.states import FailureAction
 
 
 class Converted(Struct, frozen=True):
@@ -69,6 +70,8 @@ def converted(
         service = with_deployed_members(listed, present.get(key), payloads)
         service = with_file_modes(service, present.get(key), {})
         spec = canonical_service(_with_stored_binds(service, present.get(key)))
+        if app.name and (own := service.spec.update_config) and not own.failure_action:
+            spec = _with_action(spec, "")  # `as_deployed` decides it
         written = document["services"][key]
         has_default = app.name and (key not in present or present[key].task_template.networks)
         if not (has_default or written.get("networks") or written.get("network_mode")):
@@ -140,7 +143,22 @@ def as_deployed(
     )
     if has_defaults or SHARE_VOLUMES in stored.labels.keys() - shown.labels.keys():
         spec = with_shared_volumes(spec)
-    return with_update_defaults(view, spec, present) if has_defaults else spec
+    if has_defaults:
+        return with_update_defaults(view, spec, present)
+    if not _lacks_action(spec):
+        return spec
+    if _lacks_action(shown):  # the stored default depends on the release that deployed it
+        return _with_action(spec, update_rule(stored).failure_action.value)
+    return _with_action(spec, FailureAction.ROLLBACK.value)
+
+
+def _lacks_action(spec: ServiceSpec) -> bool:
+    return spec.update_config is not None and not spec.update_config.failure_action
+
+
+def _with_action(spec: ServiceSpec, action: str) -> ServiceSpec:
+    config = spec.update_config and replace(spec.update_config, failure_action=action)
+    return replace(spec, update_config=config)
 
 
 def edited_spec(view: View, key: str, before: Converted, after: Converted) -> ServiceSpec:

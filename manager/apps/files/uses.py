@@ -53,7 +53,8 @@ class Uses(Struct, frozen=True, kw_only=True):
         choosing_secrets: those that decide which Swarm secrets it gets.
         in_labels: those in its labels, and in those of the objects that it uses.
         concealed: those that it names only in secrets and in the options of volume drivers.
-        deploy_keys: the keys of its section `deploy`, with or without variables.
+        deploy_keys: the keys of its section `deploy`, with or without variables, and
+            those of `update_config` in it.
         sets_replicas: it has `deploy.replicas` or `scale`.
     """
 
@@ -203,10 +204,14 @@ class _Tracer(SettingsReader):
             choosing_secrets=frozenset(choosing),
             in_labels=frozenset(in_labels),
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
-            deploy_keys=frozenset(service.get("deploy") or ()),
+            deploy_keys=_deploy_keys(service.get("deploy") or {}),
             sets_replicas="scale" in service or "replicas" in (service.get("deploy") or ()),
             image=_image_keys(service),
         )
+
+
+def _deploy_keys(deploy: Mapping[str, Any]) -> Names:
+    return frozenset((*deploy, *(deploy.get("update_config") or ())))
 
 
 def _image_keys(service: Mapping[str, Any]) -> ImageKeys:

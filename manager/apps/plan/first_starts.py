@@ -71,5 +71,5 @@ def _asking_for_rollback(target: Target, steps: list[ServiceStep]) -> set[str]:
         if (rule := update_rule(step.spec)).failure_action is FailureAction.ROLLBACK
         and not rule.strict
         if (source := target.sources.get(step.spec.name)) is not None
-        and finder.names_deploy_key(source, step.spec, ("update_config",))
+        and finder.names_deploy_key(source, step.spec, ("failure_action",))
     }

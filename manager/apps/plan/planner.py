@@ -344,6 +344,7 @@ class Planner:
                 with_shared_volumes(spec),
                 before,
                 is_member=spec.name in self._members,
+                written=service.spec.update_config,
             )
             if service.spec.update_config is None:
                 spec = with_stop_first(spec, self._addresses.full_networks)

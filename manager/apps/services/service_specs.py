@@ -32,7 +32,7 @@ from shoal.model.run_options import run_options
 from shoal.model.services.endpoint_options import has_fixed_address
 from shoal.model.shoal_labels import OVERLAP, SHARE_VOLUMES, is_on
 from shoal.model.spec.network import PREDEFINED_IDS
-from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
 from shoal.model.volumes.local_volumes import local_volumes
 
@@ -165,30 +165,57 @@ def with_shared_volumes(spec: ServiceSpec) -> ServiceSpec:
 
 
 def with_update_defaults(
-    view: View, spec: ServiceSpec, present: Service | None, *, is_member: bool = False
+    view: View,
+    spec: ServiceSpec,
+    present: Service | None,
+    *,
+    is_member: bool = False,
+    written: UpdateConfig | None = None,
 ) -> ServiceSpec:
     """Default to zero-downtime updates with automatic rollback on failure.
 
-    Two tasks of a cluster's member would have one identity, so it stops first.
+    Two tasks of a cluster's member would have one identity, so it stops first. A service's own
+    `update_config` gets only the default of `failure_action`. `written` is that config as the
+    file has it, if `spec` already has Swarm's defaults.
     """
     # COMPAT(stored 0.3): A member from before 0.4 keeps its order for as long as it keeps its
     # tasks.
-    if is_job(spec) or spec.update_config is not None:
+    if is_job(spec):
         return spec
+    if (own := spec.update_config) is not None:
+        if (written or own).failure_action or _stays_pausing(spec, present):
+            return spec
+        return replace(spec, update_config=_with_failure_action(view, spec, own, present))
     order = UpdateOrder.START_FIRST if can_overlap(spec) else UpdateOrder.STOP_FIRST
     if is_member and not is_on(spec.labels, OVERLAP) and not _stays_start_first(spec, present):
         order = UpdateOrder.STOP_FIRST
-    update = default_update_config(order, FailureAction.ROLLBACK)
-    if present is not None and restart_rule(spec).condition is not RestartCondition.ANY:
-        # The updater treats every early exit as a failure, even that of a one-off command.
-        one_off = default_update_config(order, FailureAction.CONTINUE)
-        is_new = present.spec.task_template != spec.task_template
-        if present.spec.update_config == one_off or (
-            is_new and readiness_of(view, present).completed
-        ):
-            update = one_off
+    default = default_update_config(order, FailureAction.ROLLBACK)
+    update = _with_failure_action(view, spec, default, present)
     rollback = spec.rollback_config or default_update_config(order, FailureAction.PAUSE)
     return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def _with_failure_action(
+    view: View, spec: ServiceSpec, config: UpdateConfig, present: Service | None
+) -> UpdateConfig:
+    """Return a config with the default action: a rollback, except for a one-off command."""
+    if present is not None and restart_rule(spec).condition is not RestartCondition.ANY:
+        # The updater treats every early exit as a failure, even that of a one-off command.
+        one_off = replace(config, failure_action=FailureAction.CONTINUE.value)
+        is_new = present.spec.task_template != spec.task_template
+        if update_rule(present.spec) == update_rule(replace(spec, update_config=one_off)) or (
+            is_new and readiness_of(view, present).completed
+        ):
+            return one_off
+    return replace(config, failure_action=FailureAction.ROLLBACK.value)
+
+
+def _stays_pausing(spec: ServiceSpec, present: Service | None) -> bool:
+    # COMPAT(stored 0.7): A service that got Swarm's default keeps it for as long as it keeps
+    # its tasks, so that an unchanged project changes nothing.
+    if present is None or update_rule(present.spec) != update_rule(spec):
+        return False
+    return compare_specs(present.spec, spec)[0]
 
 
 def _stays_start_first(spec: ServiceSpec, present: Service | None) -> bool:

@@ -26,7 +26,7 @@ services:
     init: true
     environment: {TOKEN: "${TOKEN}", TEXT: %s}
     command: [sh, -c, %s]
-    deploy: {update_config: {monitor: 2s}}
+    deploy: {update_config: {monitor: 2s, failure_action: pause}}
   nightly:
     image: busybox:latest
     pull_policy: missing

@@ -53,7 +53,7 @@ def _template(
         (_COMMON + _OWN.get(name, "")).format(
             name=name,
             replicas=f"replicas: {replicas}, " if replicas else "",
-            pauses="update_config: {parallelism: 1}" * shape.pauses,
+            pauses="update_config: {failure_action: pause}" * shape.pauses,
             depends="worker" * shape.depends,
             migrated="    depends_on: {migrate: {condition: service_completed_successfully}}\n"
             * shape.job,

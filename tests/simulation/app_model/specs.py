@@ -60,7 +60,7 @@ class Shape(NamedTuple):
 
     Attributes:
         depends: `web` depends on `worker`.
-        pauses: `worker` has its own `update_config`, so its failed update is not rolled back.
+        pauses: `worker` has `failure_action: pause`, so its failed update is not rolled back.
         free: the oracle does not follow the history. The shapes below need that.
         sleeps: `web` scales to zero.
         job: `worker` waits for the job `migrate`.

@@ -228,7 +228,7 @@ def _deploy(service: Service) -> dict:
         mode="replicated-job" if service.is_cron else "global" * (not service.replicas),
         replicas=0 if service.kind is Kind.JOB or service.owner else service.replicas,
         labels=_filled(**labels),
-        update_config=service.order and {"order": service.order, "parallelism": 1},
+        update_config=service.order and {"order": service.order, "failure_action": "pause"},
         resources=service.memory and {"reservations": {"memory": f"{service.memory}g"}},
         placement=service.node and {"constraints": [f"node.hostname=={service.node}"]},
     )

@@ -147,9 +147,14 @@ def _is_exclusive(spec: ServiceSpec) -> bool:
     return not can_overlap(with_mounts(spec, ()))
 
 
+def stops_first_by_default(spec: ServiceSpec) -> bool:
+    """An own `update_config` can equal the default, but gets no `rollback_config`."""
+    return spec.update_config == DEFAULT_STOP_FIRST and spec.rollback_config is not None
+
+
 def _stops_first_by_choice(spec: ServiceSpec) -> bool:
     """The default order of a service with a volume protects only that volume."""
-    is_for_files = spec.update_config == DEFAULT_STOP_FIRST and not can_overlap(spec)
+    is_for_files = stops_first_by_default(spec) and not can_overlap(spec)
     return update_rule(spec).order is UpdateOrder.STOP_FIRST and not is_for_files
 
 

@@ -10,7 +10,11 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import after_changes, fits_dry_run
 from manager.apps.plan.order.additions import with_providers
 from manager.apps.plan.order.change import AppChange, Circumstances
-from manager.apps.plan.order.conflicts import DEFAULT_STOP_FIRST, has_reservations
+from manager.apps.plan.order.conflicts import (
+    DEFAULT_STOP_FIRST,
+    has_reservations,
+    stops_first_by_default,
+)
 from manager.apps.plan.order.downtime import downtime, may_be_interrupted
 from manager.apps.plan.order.drops import Drops
 from manager.apps.plan.order.refusals import refused_pairs
@@ -57,12 +61,12 @@ async def with_order(
 
 def _may_start_first(target: Target) -> frozenset[str]:
     """A project leaves the default unset, and the spec of an earlier version has it."""
-    default = None if target.deploy else DEFAULT_STOP_FIRST
     return frozenset(
         name
         for name, service in target.app.services.items()
-        if (config := service.spec.update_config) == default
+        if ((config := service.spec.update_config) is None and target.deploy)
         or (config is not None and config.order == UpdateOrder.START_FIRST)
+        or (not target.deploy and stops_first_by_default(service.spec))
     )
 
 

@@ -15,7 +15,7 @@ from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.rollouts import Trouble
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import FailureAction, TaskState, UpdateOrder
+from shoal.model.states import TaskState, UpdateOrder
 from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.local_volumes import local_volumes
 
@@ -25,12 +25,10 @@ _NO_PROGRAM = ("126", "127")
 
 
 def with_overlap_hint(outcome: str, spec: ServiceSpec) -> str:
-    """Add a line to a failure's outcome. An `update_config` drops the default of a rollback."""
-    rolls_back = update_rule(spec).failure_action is FailureAction.ROLLBACK
-    settings = "order: stop-first" + (", failure_action: rollback" if rolls_back else "")
+    """Add a line to a failure's outcome."""
     return (
         f"{outcome}\nIf two tasks of {short_name(spec)} cannot run at once, as with a lock, set"
-        f" deploy: {{update_config: {{{settings}}}}}"
+        " deploy: {update_config: {order: stop-first}}"
     )
 
 

@@ -191,7 +191,7 @@ async def test_failed_job_runs_again_if_it_is_named_and_a_completed_one_never(sh
 
 @simulated
 async def test_start_ends_the_pause_of_an_update_whose_only_task_has_crashed(shop: AppCluster):
-    settings = {"deploy": {"update_config": {"order": "stop-first"}}, **NO}
+    settings = {"deploy": {"update_config": {"failure_action": "pause"}}, **NO}
     await shop.deploy(project(web={"image": "old", **settings}))
     shop.start_fault = lambda _: CRASH
     await shop.deploy(project(web={"image": "new", **settings}))
@@ -204,7 +204,7 @@ async def test_start_ends_the_pause_of_an_update_whose_only_task_has_crashed(sho
 
 @simulated
 async def test_start_does_not_spread_a_failed_release_to_other_replicas(shop: AppCluster):
-    settings = {"deploy": {"replicas": 2, "update_config": {"order": "stop-first"}}, **NO}
+    settings = {"deploy": {"replicas": 2, "update_config": {"failure_action": "pause"}}, **NO}
     await shop.deploy(project(web={"image": "old", **settings}))
     shop.start_fault = lambda _: CRASH
     await shop.deploy(project(web={"image": "new", **settings}))

@@ -8,7 +8,7 @@ from shoal.model.stored_causes import Why
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import web, with_canaries
 
-HINT = "deploy: {update_config: {order: stop-first, failure_action: rollback}}"
+HINT = "deploy: {update_config: {order: stop-first}}"
 
 
 def status(state, error):
