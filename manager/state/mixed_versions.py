@@ -1,7 +1,6 @@
 """Lets new behavior wait until a rolling upgrade has reached all managers. Pure."""
 
 from manager.state.view import View
-from shoal.model.errors import FailedPrecondition
 from shoal.model.nodes.release import reported_version
 from shoal.model.releases import series
 
@@ -17,11 +16,3 @@ def managers_before(view: View, release: str) -> list[str]:
             or series(version) < series(release)
         )
     )
-
-
-def require_managers_of(view: View, release: str, feature: str) -> None:
-    """Raise FailedPrecondition while a manager would ignore a feature as the leader."""
-    if older := managers_before(view, release):
-        raise FailedPrecondition(
-            f"{feature} needs Shoal {release} on all managers: upgrade {', '.join(older)}"
-        )
