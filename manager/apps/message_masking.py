@@ -113,7 +113,8 @@ def _placeholders(view: View, sealer: Sealer, app: str) -> dict[str, str]:
     }
     for sources in SourceHistory(view, sealer, read_history(view, app)).newest_first():
         # The services of one deploy share its project.
-        for project in {id(one.project): one.project for one in sources.values()}.values():
+        projects = {id(source.project): source.project for source in sources.values()}
+        for project in projects.values():
             found |= references(*_project_values(project))
         for source in sources.values():
             found |= references(source.applied.values, source.applied.named_values)

@@ -58,7 +58,7 @@ def labels(version: Version) -> set[str]:
 
 def test_labels_that_the_last_release_rejects_are_known(seventh: Version) -> None:
     assert labels(TODAY) - labels(seventh) == NEW_LABELS, (
-        "refuse a plan with a new label by `require_managers_of`, then list the label"
+        "refuse a plan with a new label while `managers_before` names one, then list the label"
     )
 
 

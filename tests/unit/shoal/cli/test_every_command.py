@@ -46,7 +46,10 @@ def parsed(monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(cli, "_run", lambda *call: found.append(call))
             cli.main(shlex.split(line.partition(" < ")[0].removeprefix("shoal ")))
-        return found[0]
+        run, arguments = found[0]
+        if "command_line" in arguments:  # the words as typed, which a refusal repeats
+            arguments.command_line = ()
+        return run, arguments
 
     return parse
 
