@@ -129,7 +129,7 @@ async def test_many_large_versions_fail_together(app):
     [("crash", 0, "web:1"), ("crash", 7, "web:1"), ("fix", 0, "fix")],
 )
 def test_adopted_docker_update_is_a_rollback_target_only_if_it_worked(hotfix, restarts, target):
-    compose = "services: {web: {image: '%s', deploy: {update_config: {parallelism: 1}}}}"
+    compose = "services: {web: {image: '%s', deploy: {update_config: {failure_action: pause}}}}"
 
     async def test(app):
         await app.deploy(compose % "web:1")
