@@ -52,12 +52,13 @@ async def stored_value_notices(
     view, sealer = operations.memory, operations.sealer
     if not (values := read_settings(view, sealer, app).values) or request.written is None:
         return []
-    if request.variables == ProjectVariables():
+    running = SourceHistory(view, sealer, read_history(view, app)).running()
+    uses_values = any(source.project.variables.stored for source in running.values())
+    if uses_values and request.variables == ProjectVariables():
         raise FailedPrecondition(
-            f"app {app} has stored variables, and this client is too old to use them: upgrade"
+            f"app {app} uses stored variables, and this client is too old for them: upgrade"
             " the `shoal` command"
         )
-    running = SourceHistory(view, sealer, read_history(view, app)).running()
     return await asyncio.to_thread(
         lambda: [*_label_notices(_source(request), specs, running, values)]
     )
