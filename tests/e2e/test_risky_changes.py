@@ -194,7 +194,7 @@ def test_deploy_that_lacks_a_stored_value_names_the_app_of_the_old_folder(
 
 
 @pytest.mark.release
-def test_password_warning_precedes_the_rollout_without_a_terminal(
+def test_new_database_password_needs_consent_without_a_terminal(
     cluster: Cluster, tmp_path: Path
 ) -> None:
     shell = Shell(cluster, tmp_path)
@@ -202,9 +202,10 @@ def test_password_warning_precedes_the_rollout_without_a_terminal(
     shell.run("env set POSTGRES_PASSWORD=old")
     try:
         shell.run("deploy")
-        before, after = shell.run("env set POSTGRES_PASSWORD=new").split(
-            "keeps the old password"
-        )
+        change = "env set POSTGRES_PASSWORD=new"
+        assert "--accept database-password" in shell.run(change, status=1)
+        output = shell.run(f"{change} --accept database-password")
+        before, after = output.split("keeps the old password")
         assert "Deployed" in after
         assert "Updat" not in before
     finally:

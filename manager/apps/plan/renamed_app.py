@@ -51,7 +51,12 @@ def rename_risks(
             sentences.append(f"`{command}` copies the variables, but no secrets")
         sentences.append(f"To copy the data after this deploy, {_way_to_copy(view, old, app)}")
         sentences.append(f"What {old} writes after that backup is not copied")
-        yield RiskyChange(kind=RiskKind.APP_RENAMED, service="", message=". ".join(sentences))
+        yield RiskyChange(
+            kind=RiskKind.APP_RENAMED,
+            service="",
+            message=". ".join(sentences),
+            only_tells=old not in deploy.moved_from,  # a second app is meant, as for staging
+        )
 
 
 def _earlier_apps(

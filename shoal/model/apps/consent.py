@@ -76,6 +76,10 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "An app with data was last deployed from another repository or directory.",
         "Another project would take over its volumes.",
     ),
+    RiskKind.APP_RENAMED: _stops(
+        "The folder of an app with data is gone, and its project becomes a new app.",
+        "That app starts with empty volumes, and new data goes there.",
+    ),
     RiskKind.VARIABLE_REVEALED: _stops(
         "A service gets a variable that only admins may read.",
         "Deployers can read it from then on.",
@@ -83,10 +87,6 @@ CONSENT: Mapping[RiskKind, Rule] = {
     RiskKind.LIVE_BEFORE_PROMOTION: _tells(
         "A part of a canary or preview deploy takes effect before `shoal promote`.",
         "The project asks for that change, and the canary needs it.",
-    ),
-    RiskKind.APP_RENAMED: _tells(
-        "A project is deployed under a new name, without the data of its old app.",
-        "The old app keeps running with its data.",
     ),
     RiskKind.EDIT_UNDONE: _tells(
         "A change from the dashboard or `docker service update` is undone.",

@@ -32,7 +32,7 @@ def _shop(image):
     data = {"type": "volume", "source": "data", "target": "/data"}
     services = project(
         web={"image": image, "deploy": {"replicas": 2}},
-        store={"image": "store", "volumes": [data]},
+        store={"image": "store", "pull_policy": "always", "volumes": [data]},
     )
     return services | {"volumes": {"data": {}}}
 

@@ -45,7 +45,7 @@ STOPS = {
     RiskKind.VARIABLE_REVEALED: True,
     RiskKind.LIVE_BEFORE_PROMOTION: False,
     RiskKind.IMAGE_CHANGED: True,
-    RiskKind.APP_RENAMED: False,
+    RiskKind.APP_RENAMED: True,
     RiskKind.EDIT_UNDONE: False,
     RiskKind.DOMAIN_LOST: False,
     RiskKind.DRAIN: False,
