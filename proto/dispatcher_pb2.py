@@ -26,13 +26,15 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from proto import types_pb2 as proto_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16proto/dispatcher.proto\x12\x05shoal\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x11proto/types.proto\"y\n\x14\x41ttachNetworkRequest\x12\x0f\n\x07network\x18\x01 \x01(\t\x12\x14\n\x0c\x63ontainer_id\x18\x02 \x01(\t\x12\x16\n\x0e\x63ontainer_name\x18\x03 \x01(\t\x12\x0f\n\x07\x61liases\x18\x04 \x03(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\"L\n\x12\x41ttachNetworkReply\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x12\n\nnetwork_id\x18\x02 \x01(\t\x12\x11\n\taddresses\x18\x03 \x03(\t\"\'\n\x14\x44\x65tachNetworkRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\"\x14\n\x12\x44\x65tachNetworkReply\"\x0e\n\x0cLeaveRequest\"\x0c\n\nLeaveReply\"!\n\x0bWakeRequest\x12\x12\n\nservice_id\x18\x01 \x01(\t\"\x0b\n\tWakeReply\"\x18\n\x16\x41nnounceRestartRequest\"\x16\n\x14\x41nnounceRestartReply\"\xf4\x01\n\x0c\x41gentMessage\x12#\n\x08register\x18\x01 \x01(\x0b\x32\x0f.shoal.RegisterH\x00\x12%\n\theartbeat\x18\x02 \x01(\x0b\x32\x10.shoal.HeartbeatH\x00\x12%\n\x06status\x18\x03 \x01(\x0b\x32\x13.shoal.StatusUpdateH\x00\x12%\n\tdescribed\x18\x04 \x01(\x0b\x32\x10.shoal.DescribedH\x00\x12\x1f\n\x06resync\x18\x05 \x01(\x0b\x32\r.shoal.ResyncH\x00\x12!\n\x07\x61pplied\x18\x06 \x01(\x0b\x32\x0e.shoal.AppliedH\x00\x42\x06\n\x04said\"\xf5\x01\n\x0eManagerMessage\x12!\n\x07welcome\x18\x01 \x01(\x0b\x32\x0e.shoal.WelcomeH\x00\x12\x30\n\x0b\x61ssignments\x18\x02 \x01(\x0b\x32\x19.shoal.AssignmentsMessageH\x00\x12&\n\nstatus_ack\x18\x03 \x01(\x0b\x32\x10.shoal.StatusAckH\x00\x12,\n\rheartbeat_ack\x18\x04 \x01(\x0b\x32\x13.shoal.HeartbeatAckH\x00\x12\x30\n\x0fshutdown_answer\x18\x05 \x01(\x0b\x32\x15.shoal.ShutdownAnswerH\x00\x42\x06\n\x04said\"\xe6\x01\n\x08Register\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x1d\n\x07\x61pplied\x18\x02 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x0e\n\x06routes\x18\x03 \x03(\t\x12$\n\x07volumes\x18\x05 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x06 \x01(\x0b\x32\x11.shoal.MeshReport\x12\x14\n\x0cmerges_peers\x18\x07 \x01(\x08\x12%\n\x07machine\x18\x08 \x01(\x0b\x32\x14.shoal.MachineReportJ\x04\x08\x04\x10\x05\"\x8a\x01\n\rMachineReport\x12\x0f\n\x07\x62oot_id\x18\x01 \x01(\t\x12\x18\n\x10is_shutting_down\x18\x02 \x01(\x08\x12\x15\n\rreboot_needed\x18\x03 \x01(\t\x12\x37\n\x13reboot_needed_since\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xba\x01\n\x0cVolumeReport\x12\r\n\x05local\x18\x01 \x03(\t\x12\r\n\x05other\x18\x02 \x03(\t\x12%\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x14.shoal.VolumeDetails\x12-\n\x0breplication\x18\x04 \x01(\x0b\x32\x18.shoal.ReplicationReport\x12\x0f\n\x07written\x18\x05 \x03(\t\x12%\n\thistories\x18\x06 \x03(\x0b\x32\x12.shoal.CopyHistory\"G\n\rVolumeDetails\x12\x13\n\x0bhost_mounts\x18\x01 \x03(\t\x12!\n\x05tasks\x18\x02 \x03(\x0b\x32\x12.shoal.TaskVolumes\"z\n\x0bTaskVolumes\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12,\n\x05names\x18\x02 \x03(\x0b\x32\x1d.shoal.TaskVolumes.NamesEntry\x1a,\n\nNamesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"_\n\x07Welcome\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x14\n\x0cheartbeat_ns\x18\x02 \x01(\x03\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x19\n\x11\x61nswers_shutdowns\x18\x04 \x01(\x08\"\"\n\x0eShutdownAnswer\x12\x10\n\x08may_stop\x18\x01 \x01(\x08\"\x0b\n\tHeartbeat\"\x1c\n\x0cHeartbeatAck\x12\x0c\n\x04time\x18\x01 \x01(\x01\"\xac\x01\n\tDescribed\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x0e\n\x06routes\x18\x02 \x03(\t\x12$\n\x07volumes\x18\x03 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x04 \x01(\x0b\x32\x11.shoal.MeshReport\x12%\n\x07machine\x18\x05 \x01(\x0b\x32\x14.shoal.MachineReport\"\x08\n\x06Resync\"\x1b\n\x07\x41pplied\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"@\n\nTaskReport\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12!\n\x06status\x18\x02 \x01(\x0b\x32\x11.shoal.TaskStatus\"D\n\x0cStatusUpdate\x12\x10\n\x08sequence\x18\x01 \x01(\x03\x12\"\n\x07reports\x18\x02 \x03(\x0b\x32\x11.shoal.TaskReport\"\x1d\n\tStatusAck\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"|\n\x12\x41ssignmentsMessage\x12\x1b\n\x05stamp\x18\x01 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x10\n\x08\x63omplete\x18\x02 \x01(\x08\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12%\n\ndifference\x18\x04 \x01(\x0b\x32\x11.shoal.Difference2\x87\x03\n\nDispatcher\x12\x39\n\x07Session\x12\x13.shoal.AgentMessage\x1a\x15.shoal.ManagerMessage(\x01\x30\x01\x12G\n\rAttachNetwork\x12\x1b.shoal.AttachNetworkRequest\x1a\x19.shoal.AttachNetworkReply\x12G\n\rDetachNetwork\x12\x1b.shoal.DetachNetworkRequest\x1a\x19.shoal.DetachNetworkReply\x12/\n\x05Leave\x12\x13.shoal.LeaveRequest\x1a\x11.shoal.LeaveReply\x12,\n\x04Wake\x12\x12.shoal.WakeRequest\x1a\x10.shoal.WakeReply\x12M\n\x0f\x41nnounceRestart\x12\x1d.shoal.AnnounceRestartRequest\x1a\x1b.shoal.AnnounceRestartReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x16proto/dispatcher.proto\x12\x05shoal\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x11proto/types.proto\"y\n\x14\x41ttachNetworkRequest\x12\x0f\n\x07network\x18\x01 \x01(\t\x12\x14\n\x0c\x63ontainer_id\x18\x02 \x01(\t\x12\x16\n\x0e\x63ontainer_name\x18\x03 \x01(\t\x12\x0f\n\x07\x61liases\x18\x04 \x03(\t\x12\x11\n\taddresses\x18\x05 \x03(\t\"L\n\x12\x41ttachNetworkReply\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x12\n\nnetwork_id\x18\x02 \x01(\t\x12\x11\n\taddresses\x18\x03 \x03(\t\"\'\n\x14\x44\x65tachNetworkRequest\x12\x0f\n\x07task_id\x18\x01 \x01(\t\"\x14\n\x12\x44\x65tachNetworkReply\"\x0e\n\x0cLeaveRequest\"\x0c\n\nLeaveReply\"!\n\x0bWakeRequest\x12\x12\n\nservice_id\x18\x01 \x01(\t\"\x0b\n\tWakeReply\"\x18\n\x16\x41nnounceRestartRequest\"\x16\n\x14\x41nnounceRestartReply\"\xf4\x01\n\x0c\x41gentMessage\x12#\n\x08register\x18\x01 \x01(\x0b\x32\x0f.shoal.RegisterH\x00\x12%\n\theartbeat\x18\x02 \x01(\x0b\x32\x10.shoal.HeartbeatH\x00\x12%\n\x06status\x18\x03 \x01(\x0b\x32\x13.shoal.StatusUpdateH\x00\x12%\n\tdescribed\x18\x04 \x01(\x0b\x32\x10.shoal.DescribedH\x00\x12\x1f\n\x06resync\x18\x05 \x01(\x0b\x32\r.shoal.ResyncH\x00\x12!\n\x07\x61pplied\x18\x06 \x01(\x0b\x32\x0e.shoal.AppliedH\x00\x42\x06\n\x04said\"\xf5\x01\n\x0eManagerMessage\x12!\n\x07welcome\x18\x01 \x01(\x0b\x32\x0e.shoal.WelcomeH\x00\x12\x30\n\x0b\x61ssignments\x18\x02 \x01(\x0b\x32\x19.shoal.AssignmentsMessageH\x00\x12&\n\nstatus_ack\x18\x03 \x01(\x0b\x32\x10.shoal.StatusAckH\x00\x12,\n\rheartbeat_ack\x18\x04 \x01(\x0b\x32\x13.shoal.HeartbeatAckH\x00\x12\x30\n\x0fshutdown_answer\x18\x05 \x01(\x0b\x32\x15.shoal.ShutdownAnswerH\x00\x42\x06\n\x04said\"\xe6\x01\n\x08Register\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x1d\n\x07\x61pplied\x18\x02 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x0e\n\x06routes\x18\x03 \x03(\t\x12$\n\x07volumes\x18\x05 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x06 \x01(\x0b\x32\x11.shoal.MeshReport\x12\x14\n\x0cmerges_peers\x18\x07 \x01(\x08\x12%\n\x07machine\x18\x08 \x01(\x0b\x32\x14.shoal.MachineReportJ\x04\x08\x04\x10\x05\"\x8a\x01\n\rMachineReport\x12\x0f\n\x07\x62oot_id\x18\x01 \x01(\t\x12\x18\n\x10is_shutting_down\x18\x02 \x01(\x08\x12\x15\n\rreboot_needed\x18\x03 \x01(\t\x12\x37\n\x13reboot_needed_since\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xba\x01\n\x0cVolumeReport\x12\r\n\x05local\x18\x01 \x03(\t\x12\r\n\x05other\x18\x02 \x03(\t\x12%\n\x07\x64\x65tails\x18\x03 \x01(\x0b\x32\x14.shoal.VolumeDetails\x12-\n\x0breplication\x18\x04 \x01(\x0b\x32\x18.shoal.ReplicationReport\x12\x0f\n\x07written\x18\x05 \x03(\t\x12%\n\thistories\x18\x06 \x03(\x0b\x32\x12.shoal.CopyHistory\"f\n\rVolumeDetails\x12\x13\n\x0bhost_mounts\x18\x01 \x03(\t\x12!\n\x05tasks\x18\x02 \x03(\x0b\x32\x12.shoal.TaskVolumes\x12\x1d\n\x04\x64\x61ta\x18\x03 \x03(\x0b\x32\x0f.shoal.TaskData\"t\n\x08TaskData\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12)\n\x05paths\x18\x02 \x03(\x0b\x32\x1a.shoal.TaskData.PathsEntry\x1a,\n\nPathsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"z\n\x0bTaskVolumes\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12,\n\x05names\x18\x02 \x03(\x0b\x32\x1d.shoal.TaskVolumes.NamesEntry\x1a,\n\nNamesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"_\n\x07Welcome\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12\x14\n\x0cheartbeat_ns\x18\x02 \x01(\x03\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x19\n\x11\x61nswers_shutdowns\x18\x04 \x01(\x08\"\"\n\x0eShutdownAnswer\x12\x10\n\x08may_stop\x18\x01 \x01(\x08\"\x0b\n\tHeartbeat\"\x1c\n\x0cHeartbeatAck\x12\x0c\n\x04time\x18\x01 \x01(\x01\"\xac\x01\n\tDescribed\x12!\n\x06report\x18\x01 \x01(\x0b\x32\x11.shoal.NodeReport\x12\x0e\n\x06routes\x18\x02 \x03(\t\x12$\n\x07volumes\x18\x03 \x01(\x0b\x32\x13.shoal.VolumeReport\x12\x1f\n\x04mesh\x18\x04 \x01(\x0b\x32\x11.shoal.MeshReport\x12%\n\x07machine\x18\x05 \x01(\x0b\x32\x14.shoal.MachineReport\"\x08\n\x06Resync\"\x1b\n\x07\x41pplied\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"@\n\nTaskReport\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12!\n\x06status\x18\x02 \x01(\x0b\x32\x11.shoal.TaskStatus\"D\n\x0cStatusUpdate\x12\x10\n\x08sequence\x18\x01 \x01(\x03\x12\"\n\x07reports\x18\x02 \x03(\x0b\x32\x11.shoal.TaskReport\"\x1d\n\tStatusAck\x12\x10\n\x08sequence\x18\x01 \x01(\x03\"|\n\x12\x41ssignmentsMessage\x12\x1b\n\x05stamp\x18\x01 \x01(\x0b\x32\x0c.shoal.Stamp\x12\x10\n\x08\x63omplete\x18\x02 \x01(\x08\x12\x10\n\x08sequence\x18\x03 \x01(\x03\x12%\n\ndifference\x18\x04 \x01(\x0b\x32\x11.shoal.Difference2\x87\x03\n\nDispatcher\x12\x39\n\x07Session\x12\x13.shoal.AgentMessage\x1a\x15.shoal.ManagerMessage(\x01\x30\x01\x12G\n\rAttachNetwork\x12\x1b.shoal.AttachNetworkRequest\x1a\x19.shoal.AttachNetworkReply\x12G\n\rDetachNetwork\x12\x1b.shoal.DetachNetworkRequest\x1a\x19.shoal.DetachNetworkReply\x12/\n\x05Leave\x12\x13.shoal.LeaveRequest\x1a\x11.shoal.LeaveReply\x12,\n\x04Wake\x12\x12.shoal.WakeRequest\x1a\x10.shoal.WakeReply\x12M\n\x0f\x41nnounceRestart\x12\x1d.shoal.AnnounceRestartRequest\x1a\x1b.shoal.AnnounceRestartReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'proto.dispatcher_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
+  _globals['_TASKDATA_PATHSENTRY']._loaded_options = None
+  _globals['_TASKDATA_PATHSENTRY']._serialized_options = b'8\001'
   _globals['_TASKVOLUMES_NAMESENTRY']._loaded_options = None
   _globals['_TASKVOLUMES_NAMESENTRY']._serialized_options = b'8\001'
   _globals['_ATTACHNETWORKREQUEST']._serialized_start=85
@@ -66,33 +68,37 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_VOLUMEREPORT']._serialized_start=1347
   _globals['_VOLUMEREPORT']._serialized_end=1533
   _globals['_VOLUMEDETAILS']._serialized_start=1535
-  _globals['_VOLUMEDETAILS']._serialized_end=1606
-  _globals['_TASKVOLUMES']._serialized_start=1608
-  _globals['_TASKVOLUMES']._serialized_end=1730
-  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_start=1686
-  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_end=1730
-  _globals['_WELCOME']._serialized_start=1732
-  _globals['_WELCOME']._serialized_end=1827
-  _globals['_SHUTDOWNANSWER']._serialized_start=1829
-  _globals['_SHUTDOWNANSWER']._serialized_end=1863
-  _globals['_HEARTBEAT']._serialized_start=1865
-  _globals['_HEARTBEAT']._serialized_end=1876
-  _globals['_HEARTBEATACK']._serialized_start=1878
-  _globals['_HEARTBEATACK']._serialized_end=1906
-  _globals['_DESCRIBED']._serialized_start=1909
-  _globals['_DESCRIBED']._serialized_end=2081
-  _globals['_RESYNC']._serialized_start=2083
-  _globals['_RESYNC']._serialized_end=2091
-  _globals['_APPLIED']._serialized_start=2093
-  _globals['_APPLIED']._serialized_end=2120
-  _globals['_TASKREPORT']._serialized_start=2122
-  _globals['_TASKREPORT']._serialized_end=2186
-  _globals['_STATUSUPDATE']._serialized_start=2188
-  _globals['_STATUSUPDATE']._serialized_end=2256
-  _globals['_STATUSACK']._serialized_start=2258
-  _globals['_STATUSACK']._serialized_end=2287
-  _globals['_ASSIGNMENTSMESSAGE']._serialized_start=2289
-  _globals['_ASSIGNMENTSMESSAGE']._serialized_end=2413
-  _globals['_DISPATCHER']._serialized_start=2416
-  _globals['_DISPATCHER']._serialized_end=2807
+  _globals['_VOLUMEDETAILS']._serialized_end=1637
+  _globals['_TASKDATA']._serialized_start=1639
+  _globals['_TASKDATA']._serialized_end=1755
+  _globals['_TASKDATA_PATHSENTRY']._serialized_start=1711
+  _globals['_TASKDATA_PATHSENTRY']._serialized_end=1755
+  _globals['_TASKVOLUMES']._serialized_start=1757
+  _globals['_TASKVOLUMES']._serialized_end=1879
+  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_start=1835
+  _globals['_TASKVOLUMES_NAMESENTRY']._serialized_end=1879
+  _globals['_WELCOME']._serialized_start=1881
+  _globals['_WELCOME']._serialized_end=1976
+  _globals['_SHUTDOWNANSWER']._serialized_start=1978
+  _globals['_SHUTDOWNANSWER']._serialized_end=2012
+  _globals['_HEARTBEAT']._serialized_start=2014
+  _globals['_HEARTBEAT']._serialized_end=2025
+  _globals['_HEARTBEATACK']._serialized_start=2027
+  _globals['_HEARTBEATACK']._serialized_end=2055
+  _globals['_DESCRIBED']._serialized_start=2058
+  _globals['_DESCRIBED']._serialized_end=2230
+  _globals['_RESYNC']._serialized_start=2232
+  _globals['_RESYNC']._serialized_end=2240
+  _globals['_APPLIED']._serialized_start=2242
+  _globals['_APPLIED']._serialized_end=2269
+  _globals['_TASKREPORT']._serialized_start=2271
+  _globals['_TASKREPORT']._serialized_end=2335
+  _globals['_STATUSUPDATE']._serialized_start=2337
+  _globals['_STATUSUPDATE']._serialized_end=2405
+  _globals['_STATUSACK']._serialized_start=2407
+  _globals['_STATUSACK']._serialized_end=2436
+  _globals['_ASSIGNMENTSMESSAGE']._serialized_start=2438
+  _globals['_ASSIGNMENTSMESSAGE']._serialized_end=2562
+  _globals['_DISPATCHER']._serialized_start=2565
+  _globals['_DISPATCHER']._serialized_end=2956
 # @@protoc_insertion_point(module_scope)

@@ -43,7 +43,7 @@ def affects_autoscaling(event: Event, _: View) -> bool:
 def autoscaler(m: ManagerParts, c: Context) -> Reconcile:
     from manager.automation.autoscaling.autoscaler import Autoscaler
 
-    return Autoscaler(m.memory, c.commit, m.traffic, m.clock).reconcile
+    return Autoscaler(m.memory, c.commit, m.traffic, m.clock, m.env.ask_agent).reconcile
 
 
 def has_sleepers(view: View) -> bool:
@@ -53,7 +53,7 @@ def has_sleepers(view: View) -> bool:
 def sleep(m: ManagerParts, c: Context) -> Reconcile:
     from manager.automation.autoscaling.sleep import Sleep
 
-    return Sleep(m.memory, c.commit, m.traffic, m.clock).reconcile
+    return Sleep(m.memory, c.commit, m.traffic, m.clock, m.env.ask_agent).reconcile
 
 
 def has_running_canary(view: View) -> bool:

@@ -19,6 +19,7 @@ from typing import NamedTuple
 from agent.engine.files import data_kinds
 from agent.runtime.oci.rootfs import open_without_symlinks
 from shoal.model.volumes.container_data import UPLOADS, FoundData
+from shoal.model.volumes.written_volumes import is_temporary_path
 
 MAX_ENTRIES, MAX_ENTRIES_OF_DIRECTORY = 20_000, 2_000
 MAX_FOUND, _MAX_FOUND_IN_DIRECTORY = 16, 4
@@ -55,6 +56,19 @@ def find_data(top: Path, mount_path: str, origin: Origin) -> list[FoundData]:
     if any(data_kinds.is_skipped("/" + "/".join(parts[: n + 1])) for n in range(len(parts))):
         return []
     return _Search(top, mount_path, origin).run()
+
+
+def find_snapshot(top: Path, mount_path: str) -> list[FoundData]:
+    """Return the snapshot that Redis has saved at the top of a volume, if there is one."""
+    with _unless_gone():
+        status = (top / data_kinds.REDIS_SNAPSHOT).lstat()
+        if stat.S_ISREG(status.st_mode) and not is_temporary_path(mount_path):
+            path = posixpath.join(mount_path, data_kinds.REDIS_SNAPSHOT)
+            found = FoundData(
+                kind="Redis", path=path, directory=mount_path, anonymous_volume=mount_path
+            )
+            return [found]
+    return []
 
 
 class _Search:

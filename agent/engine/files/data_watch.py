@@ -7,7 +7,7 @@ memory, also after the container's removal; a new agent searches the remaining c
 
 import asyncio
 import posixpath
-from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from agent.engine.anonymous_volume_watch import anonymous_mounts, is_told_to_save
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
-from agent.engine.files.data_search import MAX_FOUND, Origin, find_data
+from agent.engine.files.data_search import MAX_FOUND, Origin, find_data, find_snapshot
 from agent.runtime.oci.rootfs import UPPER
 from agent.volumes.local_driver import Volumes
 from shoal.common.aio.dedicated_thread import Lookups
@@ -28,8 +28,10 @@ from shoal.common.clock import Clock, monotonic
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError
+from shoal.model.ids import TaskID
 from shoal.model.task_labels import SERVICE_ID_LABEL
 from shoal.model.volumes.container_data import ContainerData, FoundData
+from shoal.model.volumes.locations import TaskData
 
 _log = structlog.get_logger(__name__)
 
@@ -41,6 +43,8 @@ _PAUSE_FACTOR, _FRESH_FACTOR = 2000, 200
 _THREADS = 2
 _MAX_REMOVED = 100
 """Of removed containers, one with data is remembered for this many services."""
+_MAX_LISTED_CHARACTERS = 50_000
+"""Of the paths in the node's report, which the managers store."""
 
 
 class _Watched:
@@ -51,6 +55,8 @@ class _Watched:
         self.service = container.record.config.labels.get(SERVICE_ID_LABEL, "")
         self.started_at = started_at
         self.found: tuple[FoundData, ...] = ()
+        self.snapshots: tuple[FoundData, ...] = ()
+        self.has_result = False
         self.seen_at = monotonic()
         self.searched_at: float | None = None
         self.seconds = 0.0
@@ -78,7 +84,11 @@ class _Watched:
             found += (replace(d, anonymous_volume=path) for d in find_data(top, path, origin))
         if not container.removed:  # otherwise the search has seen only a part of the files
             self.found = tuple(map(_encodable, found[:MAX_FOUND]))
+            saved = (data for path, top in volumes.items() for data in find_snapshot(top, path))
+            paths = {data.path for data in found}
+            self.snapshots = tuple(data for data in saved if data.path not in paths)
         self.seconds, self.is_final = thread_time() - began, has_ended
+        self.has_result = True
 
     def _is_told_to_save(self) -> bool:
         """The answer is kept, because an ended container's configuration cannot be read."""
@@ -94,6 +104,7 @@ class _Watched:
             ended_at=None if state.running else state.finished_at or self.started_at,
             mounts=tuple(mount.destination for mount in self.container.record.mounts),
             found=self.found,
+            snapshots=self.snapshots if state.running else (),
         )
 
 
@@ -118,6 +129,7 @@ class DataWatch:
         self._known: dict[str, _Watched] = {}
         self._removed: dict[str, ContainerData] = {}
         self._threads = Lookups[None](_THREADS)
+        self._began_at = clock.now()
 
     async def run(self) -> None:
         """Search the containers that are due, until cancelled."""
@@ -146,11 +158,29 @@ class DataWatch:
 
     def report(self) -> tuple[ContainerData, ...]:
         """Return the containers that have data, or had it when they recently ended."""
-        if not self._removed and not any(watched.found for watched in self._known.values()):
+        if not self._removed and not any(w.found or w.snapshots for w in self._known.values()):
             return ()
-        found = [watched.report() for watched in self._watched() if watched.found]
+        reports = (watched.report() for watched in self._watched())
+        found = [data for data in reports if data.found or data.snapshots]
         now = self._clock.now()
         return tuple(d for d in (*found, *self._removed.values()) if d.is_reported(now))
+
+    def of_tasks(self) -> Iterator[TaskData]:
+        """Yield the data of the running tasks, for each heartbeat.
+
+        A container that is older than this agent counts until it has been searched, or a
+        restart of the agent would release the moves that its data has held back.
+        """
+        room = _MAX_LISTED_CHARACTERS
+        for watched in self._watched():
+            paths = {d.path: d.anonymous_volume for d in (*watched.found, *watched.snapshots)}
+            is_unknown = not watched.has_result and watched.started_at < self._began_at
+            if (paths or is_unknown) and watched.container.state.running:
+                room -= sum(len(path) + len(volume) for path, volume in paths.items())
+                yield TaskData(
+                    task_id=TaskID(watched.container.record.owner),
+                    paths=paths if paths and room >= 0 else {"/": ""},
+                )
 
     def _watched(self) -> list[_Watched]:
         """Return the containers to search, and remember the data of those that are gone."""
@@ -194,6 +224,7 @@ class DataWatch:
             await self._threads.ask(container.id, partial(watched.search, layers, volumes))
         except (ClusterError, OSError) as error:
             watched.is_final = not container.state.running
+            watched.has_result = True
             if not container.removed:
                 _log.warning("cannot search for data", id=container.id, reason=str(error))
 

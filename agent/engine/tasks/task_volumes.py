@@ -28,7 +28,9 @@ async def assign(engine: Engine, assigned: AssignedVolumes) -> None:
 def report(engine: Engine) -> HostVolumes:
     names = engine.volumes.report
     details = VolumeDetails(
-        host_mounts=engine.volumes.host_mounts, tasks=tuple(of_tasks(engine))
+        host_mounts=engine.volumes.host_mounts,
+        tasks=tuple(of_tasks(engine)),
+        data=tuple(engine.data_watch.of_tasks()),
     )
     in_use = {name for task in details.tasks for name in task.names.values()}
     written = tuple(sorted(in_use & engine.volumes.written))

@@ -10,6 +10,7 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_risks import stop_risks
 from manager.state.lifecycle import container_data as rule
+from manager.state.sidecars import linked_services
 from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.host_usage import SEARCH_SECONDS, HostUsage
@@ -47,6 +48,12 @@ async def deletion_risks(
         return ()
     found = await _data_at_risk(view, {service.id: service.spec}, ask)
     return tuple(_risk(service.spec, _deletion(service.spec, own)) for own in found.values())
+
+
+async def has_data_now(view: View, service: Service, ask: AskAgent) -> bool:
+    """Whether a new search finds data. The one in a node's report may be an hour old."""
+    members = (service, *linked_services(view, service.spec))
+    return bool(await _data_at_risk(view, {s.id: s.spec for s in members}, ask))
 
 
 async def removal_warnings(view: View, app: str, ask: AskAgent) -> tuple[str, ...]:

@@ -7,6 +7,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent
+from manager.apps.plan.container_data import has_data_now
 from manager.automation.autoscaling.candidates import CandidateSize, candidate_cpu
 from manager.automation.autoscaling.observation import is_in_release, sample_of
 from manager.automation.autoscaling.policy import Policy, Scaling
@@ -16,6 +18,7 @@ from manager.automation.autoscaling.room import (
     room_for_replicas,
 )
 from manager.ingress.traffic.watch import TrafficWatch
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.replicas import effective_replicas, rescaling
 from manager.state.view import is_stopped
 from manager.store.commit import Commit
@@ -40,12 +43,13 @@ class Autoscaler:
     """Samples each autoscaled service once a second, and writes only a new number."""
 
     def __init__(
-        self, memory: Memory, commit: Commit, traffic: TrafficWatch, clock: Clock
+        self, memory: Memory, commit: Commit, traffic: TrafficWatch, clock: Clock, ask: AskAgent
     ) -> None:
         self._memory = memory
         self._commit = commit
         self._traffic = traffic
         self._clock = clock
+        self._ask = ask
         self._policies: dict[ServiceID, Policy] = {}
         self._ceilings: dict[ServiceID, _Ceiling] = {}
         self._candidates: dict[ServiceID, CandidateSize] = {}
@@ -54,7 +58,7 @@ class Autoscaler:
         view, now = self._memory, self._clock.now()
         known, self._policies = self._policies, {}
         changed, groups = [], []
-        for service in view.services():
+        for service in list(view.services()):
             if (settings := self._settings_to_follow(service)) is None:
                 continue
             policy = known.get(service.id)
@@ -63,6 +67,9 @@ class Autoscaler:
             policy.settings, self._policies[service.id] = settings, policy
             if (scaling := self._decide(service, policy)) is not None:
                 changes = rescaling(view, service, scaling.replicas, scaling.reason, now)
+                if await self._would_lose_data(service, scaling):
+                    policy.note_change()  # which spaces out the searches
+                    continue
                 groups.append(Group(changes, f"{service.spec.name}: {scaling.reason}"))
                 changed.append(policy)
         for gone in self._ceilings.keys() - self._policies.keys():
@@ -73,6 +80,16 @@ class Autoscaler:
             if position not in outcome.conflicts:
                 policy.note_change()
         return REPORT_SECONDS if self._policies or self._candidates else None
+
+    async def _would_lose_data(self, service: Service, scaling: Scaling) -> bool:
+        """A release replaces the containers anyway, and has the consent for that."""
+        view = self._memory
+        if (
+            scaling.replicas >= effective_replicas(view, service)
+            or service.id in self._ceilings
+        ):
+            return False
+        return has_found_data(view, service) or await has_data_now(view, service, self._ask)
 
     def _resize_candidates(self) -> list[Group]:
         known, self._candidates = self._candidates, {}

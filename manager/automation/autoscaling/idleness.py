@@ -4,6 +4,7 @@ import msgspec
 
 from manager.automation.autoscaling.observation import is_in_release
 from manager.ingress.traefik_service import proxy_service
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.serving import gets_requests
 from manager.state.view import View
 from shoal.model.ids import TaskID
@@ -41,6 +42,8 @@ def quiet_after(
     if not tasks or traffic.connections or is_in_release(view, service):
         return None
     if service.update is not None:  # it is paused: a woken task would get the failed spec
+        return None
+    if has_found_data(view, service):
         return None
     if before is None and traffic.silent:  # its requests are not being counted yet
         return None

@@ -8,6 +8,8 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.agents.node_queries import AskAgent
+from manager.apps.plan.container_data import has_data_now
 from manager.automation.autoscaling.idleness import Quiet, obstacle_to_waking, quiet_after
 from manager.ingress.traffic.watch import TrafficWatch
 from manager.operations.waking import waking
@@ -30,32 +32,33 @@ class Sleep:
     """Scales services with `min: 0` to zero. It measures nothing while all of them sleep."""
 
     def __init__(
-        self, memory: Memory, commit: Commit, traffic: TrafficWatch, clock: Clock
+        self, memory: Memory, commit: Commit, traffic: TrafficWatch, clock: Clock, ask: AskAgent
     ) -> None:
         self._memory = memory
         self._commit = commit
         self._traffic = traffic
         self._clock = clock
+        self._ask = ask
         self._quiet: dict[ServiceID, Quiet] = {}
 
     async def reconcile(self) -> float | None:
         view, now = self._memory, self._clock.now()
         before, self._quiet = self._quiet, {}
         groups, is_watching = [], False
-        for service in view.services():
+        for service in list(view.services()):
             if not may_sleep(view, service):
                 continue
             if obstacle := obstacle_to_waking(view, service):
                 groups.append(waking(view, service.id, obstacle, now))
             elif not is_asleep(view, service):
                 is_watching = True
-                changes = self._next_step(service, before.get(service.id), now)
+                changes = await self._next_step(service, before.get(service.id), now)
                 groups.append(Group(changes, f"idle time of {service.spec.name}"))
         groups = [group for group in groups if group.changes]
         await self._commit.write(groups)
         return REPORT_SECONDS if is_watching or groups else None
 
-    def _next_step(
+    async def _next_step(
         self, service: Service, before: Quiet | None, time: datetime
     ) -> tuple[Change, ...]:
         """Take a reading; return the changes that close, reopen or stop an awake service."""
@@ -80,7 +83,10 @@ class Sleep:
         if quiet.closed_at is None:  # only now is the write known to be done
             self._quiet[service.id] = replace(quiet, closed_at=now)
         elif now - quiet.closed_at >= CLOSED_SECONDS:
-            return rescaling(view, service, 0, f"no request for {_text(settings.idle)}", time)
+            # Made first, so that they conflict with what is written during the search.
+            stop = rescaling(view, service, 0, f"no request for {_text(settings.idle)}", time)
+            reopen = closing(view, service, time, closed=False)
+            return reopen if await has_data_now(view, service, self._ask) else stop
         return ()
 
 

@@ -18,6 +18,7 @@ from manager.orchestration.scheduler.movable import (
 )
 from manager.orchestration.scheduler.path_pins import pins_of
 from manager.orchestration.scheduler.volume_hosts import has_local_data
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.serving import gets_requests, is_deployed_app
 from manager.state.view import View, is_shutting_down
 from shoal.model.api.problems import ON_ONE_NODE, Action, Problem, ProblemKind, Severity
@@ -81,7 +82,9 @@ def _problem(
     name, make = service.spec.name, ServiceActions(view, [service.spec])
     actions: tuple[Action, ...] = (make.tasks(),)
     cause = "Its last task on each other node has failed"
-    if others:
+    if others and has_found_data(view, service):
+        cause = "Shoal moves none of them until their data is in a volume, or is ignored"
+    elif others:
         cause = f"A replica could run on {listed(sorted(node.name for node in others))}"
         label = "Spread them by replacing its tasks"
         if not moves_unnoticed(view, service):

@@ -11,6 +11,7 @@ from manager.orchestration.scheduler.schedule import try_placement
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.orchestration.scheduler.volume_nodes import details_of
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.member_groups import group_of
 from manager.state.node_fit.filters import Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
@@ -42,6 +43,8 @@ def takes_part(view: View, service: Service) -> bool:
 def may_move(view: View, service: Service, tasks: Sequence[Task]) -> bool:
     """Whether the running tasks of a service that takes part may change their nodes."""
     if has_local_data(view, tasks[0]):  # the spec shows no VOLUME, and no plugin's scope
+        return False
+    if has_found_data(view, service):
         return False
     is_asked_for = REBALANCE in service.spec.labels
     return (is_asked_for or moves_unnoticed(view, service)) and not group_of(view, service.spec)

@@ -27,6 +27,7 @@ from manager.orchestration.scheduler.move_targets import has_failed, only_on
 from manager.orchestration.scheduler.schedule import try_placement
 from manager.orchestration.scheduler.spread import label_readers
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.serving import gets_requests, is_down
 from manager.state.view import View, is_shutting_down
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
@@ -130,7 +131,9 @@ class _ServiceMoves:
             return
         slot = [task for task in self._history if task.slot == move.slot]
         target = self._view.node(move.target)
-        if target is None or is_down(target) or is_shutting_down(self._view, target.id):
+        is_gone = target is None or is_down(target) or is_shutting_down(self._view, target.id)
+        has_old_task = any(task.id == move.task_id for task in self._tasks)
+        if is_gone or (has_old_task and has_found_data(self._view, self._service)):
             self._end_move(move)
         elif has_failed(self._view, self._service.id, move):
             self._end_move(move, is_failure=True)

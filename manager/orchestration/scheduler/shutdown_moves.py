@@ -1,8 +1,9 @@
 """Marks the tasks that can leave a node before it shuts down. Pure.
 
 Keyed by node. As rebalancing does, it only sets `Task.moves`, and the orchestrator replaces the
-task in its update order. A task stays if it has local data, is a job, or has no room elsewhere.
-Sidecars follow their owners. The marks are removed if the shutdown is cancelled.
+task in its update order. A task stays if it has local data, also outside volumes, is a job, or
+has no room elsewhere. Sidecars follow their owners. The marks are removed if the shutdown is
+cancelled.
 """
 
 from collections import defaultdict
@@ -15,6 +16,7 @@ from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.schedule import SchedulingPass
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.sidecars import is_living
 from manager.state.view import View
@@ -48,6 +50,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 def _is_portable(view: View, task: Task) -> bool:
     spec = task.service_spec
     is_replica = bool(task.slot) and not is_job(spec) and not is_sidecar(spec)
+    service = view.service(task.service_id)
+    if service is not None and has_found_data(view, service):
+        return False
     return is_replica and not has_local_data(view, task) and _can_take_sidecars(view, task)
 
 

@@ -14,6 +14,7 @@ from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
 from manager.orchestration.tasks.slots import why_it_must_leave
 from manager.state.keyed_changes import insert
+from manager.state.lifecycle.found_data import has_found_data
 from manager.state.node_fit.filters import Demand, Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters
@@ -136,6 +137,9 @@ class SidecarPlacement:
             root for member in _members(self._view, task) for root in _movable_tasks(member)
         ]
         if not roots or not all(self._is_reachable(root) for root in roots):
+            return
+        service = self._view.service(task.service_id)
+        if service is not None and has_found_data(self._view, service):
             return
         suitable = self.suitable_nodes(task)
         target = next((root.node_id for root in roots if root.node_id in suitable), None)

@@ -37,6 +37,8 @@ class ContainerData(SwarmJSON, frozen=True, kw_only=True):
         container: its ID; empty once it is removed.
         ended_at: None while it runs.
         mounts: the paths at which it has mounts.
+        snapshots: what Redis has saved in anonymous volumes without being configured to. It may
+            be a cache, so it only counts against moving the task.
     """
 
     service: str
@@ -45,6 +47,7 @@ class ContainerData(SwarmJSON, frozen=True, kw_only=True):
     ended_at: datetime | None = None
     mounts: tuple[str, ...] = ()
     found: tuple[FoundData, ...] = ()
+    snapshots: tuple[FoundData, ...] = ()
 
     def run_time(self, now: datetime) -> timedelta:
         return (self.ended_at or now) - self.started_at

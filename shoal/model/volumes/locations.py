@@ -33,16 +33,29 @@ class TaskVolumes(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     names: Mapping[str, str] = msgspec.field(default_factory=dict)
 
 
+class TaskData(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The data that a running task has outside named volumes.
+
+    `paths` maps each path to that of the anonymous volume that holds it, or to "". The path `/`
+    stands for data that the node has not listed.
+    """
+
+    task_id: TaskID
+    paths: Mapping[str, str] = msgspec.field(default_factory=dict)
+
+
 class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """Additional volume details that agents report.
 
     Attributes:
         host_mounts: the volumes backed by a directory or device of the host.
         tasks: live tasks of apps that have or had anonymous volumes.
+        data: the tasks of apps in which the node has found data.
     """
 
     host_mounts: tuple[str, ...] = ()
     tasks: tuple[TaskVolumes, ...] = ()
+    data: tuple[TaskData, ...] = ()
 
 
 class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):

@@ -84,7 +84,8 @@ class Cluster(AppCluster):
         manager, watch = self.manager, TrafficWatch(self.memory, self._report_traffic)
 
         def build(context):
-            return Sleep(self.memory, context.commit, watch, manager.clock).reconcile
+            ask = manager.backend.ask_agent
+            return Sleep(self.memory, context.commit, watch, manager.clock, ask).reconcile
 
         controller = run_controller("sleep", manager.kv, self.memory, build)
         self._leading += map(self.group.create_task, (watch.run(), controller))

@@ -23,6 +23,7 @@ from shoal.model.traffic import NodeTraffic
 from tests.controllers import run_controller
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
+from tests.unit.manager.apps.found_data import DataOnNodes
 from tests.unit.manager.apps.networks.test_domains import change
 from tests.unit.manager.apps.test_stop_and_start import live, restart, scale, start, stop
 
@@ -89,11 +90,12 @@ def staged(test: Callable[[Staging], Awaitable[None]]) -> Callable[[], None]:
         anywhere = replace(proxy.task_template, placement=None)
         await manager.operations.services.create(replace(proxy, task_template=anywhere))
         watch = TrafficWatch(cluster.memory, staging.follow)
+        ask = manager.backend.ask_agent
         controller = run_controller(
             "sleep",
             manager.kv,
             cluster.memory,
-            lambda c: Sleep(cluster.memory, c.commit, watch, manager.clock).reconcile,
+            lambda c: Sleep(cluster.memory, c.commit, watch, manager.clock, ask).reconcile,
         )
         async with asyncio.TaskGroup() as group:
             loops = [group.create_task(loop) for loop in (watch.run(), controller)]
@@ -286,3 +288,19 @@ async def test_rollback_of_a_sleeping_service_finds_the_release_before(shop: Sta
 
     assert (await shop.cluster.rollback()).succeeded
     assert shop.cluster.images()["web"] == "web:1"
+
+
+@staged
+async def test_service_with_data_outside_volumes_stays_awake(shop: Staging) -> None:
+    nodes = DataOnNodes(shop.cluster)
+    await shop.cluster.deploy(sleeper())
+    first, nodes.has_data = shop.tasks(), True
+    await asyncio.sleep(2 * IDLE)  # only a new search finds the data
+    assert (shop.tasks(), nodes.searches) == (first, 1)
+    await nodes.report()
+    await asyncio.sleep(3 * IDLE)
+    assert (shop.tasks(), nodes.searches, shop.is_held) == (first, 1, False)
+    nodes.has_data = False
+    await nodes.report()
+    await asyncio.sleep(2 * IDLE)
+    assert shop.is_asleep

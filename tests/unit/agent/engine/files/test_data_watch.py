@@ -152,3 +152,46 @@ async def test_name_that_is_not_utf8_can_be_sent(host: Host) -> None:
     write(host.start(), "\udcff.sqlite")
     await host.wait(10)
     assert b"/?.sqlite" in msgspec.json.encode(host.watch.report())
+
+
+def listed(watch: DataWatch) -> list[dict[str, str]]:
+    return [dict(data.paths) for data in watch.of_tasks()]
+
+
+async def test_heartbeat_lists_the_data_of_running_tasks(host: Host) -> None:
+    container = host.start()
+    assert listed(host.watch) == []
+    write(container)
+    await host.wait(10)
+    assert listed(host.watch) == [{"/db.sqlite": ""}]
+    host.end(container)
+    assert listed(host.watch) == []
+
+
+async def test_new_agent_lists_older_containers_until_it_has_searched_them(host: Host) -> None:
+    host.start()
+    await host.wait(10)
+    host.watch = DataWatch(host.containers, host.volumes, host._layers, host)
+    assert listed(host.watch) == [{"/": ""}]
+    await host.wait(10)
+    assert listed(host.watch) == []
+
+
+async def test_heartbeat_abridges_paths_beyond_its_limit(host: Host, monkeypatch) -> None:
+    monkeypatch.setattr(data_watch, "_MAX_LISTED_CHARACTERS", 15)
+    write(host.start())
+    write(host.start())
+    await host.wait(10)
+    assert listed(host.watch) == [{"/db.sqlite": ""}, {"/": ""}]
+
+
+async def test_default_snapshot_of_redis_is_reported_apart_from_data(host: Host) -> None:
+    volume = host.volumes.ensure()
+    host.start(mounts=(MountPoint(type="volume", name=volume.name, destination="/data"),))
+    await host.wait(10)
+    assert host.watch.report() == ()
+    write_in(Path(volume.mountpoint), "dump.rdb")
+    await host.wait(30)
+    (report,) = host.watch.report()
+    assert (report.found, [data.path for data in report.snapshots]) == ((), ["/data/dump.rdb"])
+    assert listed(host.watch) == [{"/data/dump.rdb": "/data"}]

@@ -4,14 +4,17 @@ import asyncio
 
 import pytest
 
+from manager.monitoring.problems.crowded_services import crowded_services
+from manager.monitoring.problems.facts import Facts
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from shoal.model.changes import Create, Delete
 from shoal.model.services.rebalancing import RebalancedServices
-from shoal.model.shutdowns import NodeShutdown
+from shoal.model.shutdowns import NodeShutdown, Stage
 from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
+from tests.unit.manager.apps.found_data import DataOnNodes
 from tests.unit.manager.apps.placed_apps import (
     ALL,
     app,
@@ -96,3 +99,32 @@ async def test_single_replica_with_ports_returns_after_a_shutdown(shop: AppClust
     await shop.manager.write(*map(Delete, shop.memory.all_keyed(NodeShutdown)))
     await asyncio.sleep(60)
     assert hosts(shop, "web") == {home}
+
+
+@simulated
+async def test_replicas_with_data_outside_volumes_stay_until_it_is_ignored(
+    shop: AppCluster,
+) -> None:
+    await deploy_on_one_node(shop, SHOP)
+    await DataOnNodes(shop, has_data=True).report()
+    before = shop.running("web")
+    await activate(shop)
+    assert shop.running("web") == before
+    (problem,) = crowded_services(shop.memory, Facts(now=shop.manager.clock.now()), ())
+    assert "until their data is in a volume" in problem.reason
+    ignoring = {"replicas": 3, "labels": {"shoal.volumes.ignore": "/app/uploads"}}
+    await shop.deploy(app(web=service(deploy=ignoring, ports=PORTS)))
+    await asyncio.sleep(120)
+    assert hosts(shop, "web") == set(ALL)
+
+
+@simulated
+async def test_shutdown_neither_moves_nor_awaits_a_task_with_data(shop: AppCluster) -> None:
+    await deploy(shop, app(web=service(ports=PORTS)))
+    await DataOnNodes(shop, has_data=True).report()
+    before, node = shop.running("web"), node_named(shop, *hosts(shop, "web")).id
+    shutdown = NodeShutdown(id=NodeShutdown.id_for(node), boot_id="old", is_requested=True)
+    await shop.manager.write(Create(shutdown))
+    await asyncio.sleep(10)
+    assert shop.running("web") == before
+    assert shop.memory.keyed(NodeShutdown, node).stage is Stage.MOVED

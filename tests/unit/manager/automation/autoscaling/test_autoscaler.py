@@ -27,6 +27,7 @@ from shoal.model.traffic import TaskLoad, Traffic
 from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
 from tests.unit.manager.apps.canary_cluster import with_canaries
+from tests.unit.manager.apps.found_data import DataOnNodes
 from tests.unit.manager.apps.test_stop_and_start import start, stop
 
 
@@ -66,7 +67,8 @@ async def autoscaler(cluster, load):
     manager = cluster.manager
 
     def build(context):
-        return Autoscaler(manager.memory, context.commit, load, manager.clock).reconcile
+        ask = manager.backend.ask_agent
+        return Autoscaler(manager.memory, context.commit, load, manager.clock, ask).reconcile
 
     async with asyncio.TaskGroup() as group:
         running = group.create_task(
@@ -295,3 +297,20 @@ async def test_max_counts_as_replicas_that_share_a_volume(cluster):
     assert "8 replicas will write to" in risk
     assert (await cluster.deploy(shop(**data) | volumes, "new")).succeeded
     assert "x-shoal-scale: up to 8 replicas will write to" in cluster.notices
+
+
+@simulated
+async def test_replicas_with_data_outside_volumes_are_not_scaled_away(cluster):
+    nodes = DataOnNodes(cluster)
+    async with scaled(cluster, 1.0) as load:
+        nodes.has_data, load.cores = True, 0.1
+        await asyncio.sleep(340)
+        assert replicas(cluster) == 2
+        await nodes.report()
+        searches = nodes.searches
+        await asyncio.sleep(30)
+        assert (replicas(cluster), nodes.searches) == (2, searches)
+        nodes.has_data = False
+        await nodes.report()
+        await asyncio.sleep(30)
+        assert replicas(cluster) == 1

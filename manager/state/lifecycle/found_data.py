@@ -1,0 +1,36 @@
+"""Which tasks Shoal must not end by itself, because their nodes have found data in them. Pure.
+
+Rebalancing, sleep and autoscaling wait until the data is in a volume, or is declared
+expendable. A failover does not ask: the data of a lost node is out of reach anyway.
+"""
+
+from manager.state.lifecycle.container_data import at_risk, is_checked
+from manager.state.sidecars import linked_services
+from manager.state.view import View
+from shoal.model.objects import Service, Task
+from shoal.model.volumes.container_data import ContainerData, FoundData
+from shoal.model.volumes.locations import NodeVolumeDetails
+
+
+def has_found_data(view: View, service: Service) -> bool:
+    """Whether a task has data outside volumes; also one of a service that moves with it."""
+    return any(
+        task.wanted and _has_data(view, member, task)
+        for member in (service, *linked_services(view, service.spec))
+        for task in view.tasks_of_service(member.id)
+    )
+
+
+def _has_data(view: View, service: Service, task: Task) -> bool:
+    record = view.keyed(NodeVolumeDetails, task.node_id) if task.node_id else None
+    reported = record.details.data if record and record.details else ()
+    found = tuple(
+        FoundData(kind="", path=path, directory=path, anonymous_volume=volume)
+        for data in reported
+        if data.task_id == task.id
+        for path, volume in data.paths.items()
+    )
+    if not found or not is_checked(view, service.spec):
+        return False
+    data = ContainerData(service=service.id, started_at=task.created_at, found=found)
+    return bool(at_risk(service.spec, data).found)
