@@ -54,7 +54,16 @@ class TagLookups:
 
     async def present(self, image: Reference, auth: RegistryAuth | None) -> PresentTag:
         """Look up an image's tag, and compare it with the image's digest."""
-        async with self._open(image, auth, self._settings, DIGEST_SECONDS) as repository:
+        return await self._present(image, auth, self._settings)
+
+    async def present_to_anyone(self, image: Reference) -> PresentTag:
+        """Do the same without any login, not even that of the host's credential helper."""
+        return await self._present(image, None, replace(self._settings, credential_helpers={}))
+
+    async def _present(
+        self, image: Reference, auth: RegistryAuth | None, settings: RegistrySettings
+    ) -> PresentTag:
+        async with self._open(image, auth, settings, DIGEST_SECONDS) as repository:
             digest, media_type = await repository.identify(image.tag or DEFAULT_TAG)
             has_moved = digest != image.digest
             if has_moved and image.digest and media_type in _INDEXES:

@@ -33,6 +33,11 @@ class TagQueries:
         target = build_target(TAG_DIGEST.path(), query={"image": image})
         return await self._read(target, login, PresentTag, DIGEST_SECONDS)
 
+    async def present_to_anyone(self, image: str) -> PresentTag:
+        """Do the same without any login. A private image then raises `NotFound`."""
+        target = build_target(TAG_DIGEST.path(), query={"anonymous": "1", "image": image})
+        return await self._read(target, "", PresentTag, DIGEST_SECONDS)
+
     async def newer(
         self, repository: str, tags: Iterable[str], login: str, *, fresh: bool
     ) -> Mapping[str, NewerTags]:

@@ -132,6 +132,7 @@ class GitServer:
             **self._commits[work.commit](),
             "RequestID": work.request_id,
             "Commit": {"ID": work.commit},
+            "Pull": work.pull,
         }
         body.setdefault("Confirmed", work.confirmed)
         headers = [

@@ -29,6 +29,8 @@ class TagHandlers:
         if own := await describe_in_cluster(self._store, replace(image, digest=None).familiar):
             has_moved = own.digest != image.digest
             return call.json(PresentTag(digest=own.digest, has_moved=has_moved, is_local=True))
+        if call.flag("anonymous"):
+            return call.json(await self._lookups.present_to_anyone(image))
         auth = parse_auth(call.request.headers.get("X-Registry-Auth", ""))
         return call.json(await self._lookups.present(image, auth))
 

@@ -138,6 +138,7 @@ class Deployer:
             app=await pinner.pinned(checked, asked_for=_databases_to_upgrade(intent)),
             built=pinner.built(intent.app),
             resolved_tags=pinner.resolved_tags(intent.app),
+            stale_tags=pinner.stale_tags(),
             sources=dict.fromkeys(intent.app.services, source),
             previous_origin=self._origin(app),
             moved_from=frozenset(request.moved_from),

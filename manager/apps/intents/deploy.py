@@ -75,6 +75,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         ignored_overrides=request.ignored_overrides,
         commit=request.commit,
         confirmed=request.confirmed,
+        pull=request.pull,
         upgrade_data=request.upgrade_data,
         skip_data_check=request.skip_data_check,
         canary=request.canary,

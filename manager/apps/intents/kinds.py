@@ -37,6 +37,18 @@ class DataSwap(Struct, frozen=True, kw_only=True):
     restored: tuple[str, ...] = ()
 
 
+class StaleTag(Struct, frozen=True, kw_only=True):
+    """A tag whose services, named by their keys, may not get its present image.
+
+    Attributes:
+        lookup_error: why that image is unknown; empty if the tag has moved.
+    """
+
+    tag: str
+    services: tuple[str, ...]
+    lookup_error: str = ""
+
+
 class _Request(Struct, frozen=True, kw_only=True):
     """What all intents have.
 
@@ -81,6 +93,8 @@ class Deploy(_Request, frozen=True, kw_only=True):
         is_unbuilt: some images are not built yet, so more may change than the plan shows.
         upgrade_data: PostgreSQL's files are converted for an image of a newer major version.
         resolved_tags: services whose image tag was just resolved to a digest.
+        stale_tags: the tags that it does not follow, although no `pull_policy` says so.
+        pull: as in `DeployRequest`.
         ignored_overrides: as in `DeployRequest`.
         previous_origin: the project that the app was last deployed from.
         moved_from: the apps with the same Compose files, whose folders the client lacks.
@@ -98,6 +112,8 @@ class Deploy(_Request, frozen=True, kw_only=True):
     is_unbuilt: bool = False
     upgrade_data: bool = False
     resolved_tags: frozenset[str] = frozenset()
+    stale_tags: tuple[StaleTag, ...] = ()
+    pull: bool = False
     origin: ProjectOrigin | None = None
     ignored_overrides: tuple[str, ...] = ()
     previous_origin: ProjectOrigin | None = None

@@ -67,6 +67,7 @@ from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
+from manager.apps.render.moved_tags import check_stale_tags
 from manager.apps.render.target import Target
 from manager.apps.services.password_risks import database_accounts
 from manager.apps.volumes.host_path_query import survey_paths
@@ -78,13 +79,14 @@ from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.missing_sidecars import missing_sidecars
 from manager.state.member_groups import specs_after
 from manager.state.source_grants import granted_paths
-from manager.state.view import View
+from manager.state.view import View, is_stopped
 from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
 from manager.volumes.replication.notices import app_notices
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
 from shoal.model.errors import ClusterError, Conflict
@@ -120,6 +122,16 @@ def _of_sidecars(view: View, plan: DeployPlan) -> list[str]:
     ]
 
 
+def _check_tags(rendered: _Rendered, plan: DeployPlan) -> None:
+    view, _, _, target = rendered
+    if target.deploy and target.deploy.stale_tags:
+        has_changes = any(
+            step.changes_service or (step.before and is_stopped(view, step.before))
+            for step in plan.services
+        )
+        check_stale_tags(view, target.deploy, has_changes=has_changes)
+
+
 class Pipeline:
     """Plans intents as the current caller."""
 
@@ -152,6 +164,7 @@ class Pipeline:
         intent = await self._as_caller(before, intent)
         rendered, plan = await self._draft(before, intent, now)
         await self._check_allowed(before, rendered, plan, is_dry_run=is_dry_run)
+        _check_tags(rendered, plan)
         plan = await self._placed(rendered.view, rendered.target, plan)
         rendered, plan = await self._with_database_checks(rendered, plan, now)
         plan = await self._with_rollout_stages(rendered, plan, now)
@@ -345,11 +358,11 @@ class Pipeline:
         request = DeployRequest(document={}, credentials=logins)
         of_source = caller_logins(view, sealer, app.name)
         pinner = ImagePinner(view, self._operations.me, self._ask_agent, request, of_source)
-        found = await pinner.pinned(replace(app, services=new, notices=()))
+        found = await pinner.pinned(replace(app, services=new, notices=(), warnings=()))
         return replace(
             target,
             app=replace(app, services={**app.services, **found.services}),
-            notices=(*target.notices, *found.notices),
+            notices=(*target.notices, *found.notices, *warning_notices(found.warnings)),
         )
 
     async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:

@@ -148,7 +148,7 @@ def _image_change(
                 f"it goes back from image {_short(old)} to {_short(new)}, which may not be able"
                 f" to read the current data in {storage.description}. Back up the data first"
             )
-            yield service_risk(RiskKind.IMAGE_CHANGED, after, text, only_tells=True)
+            yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
     elif (
         target.deploy
         and after.name in target.deploy.resolved_tags
@@ -156,16 +156,14 @@ def _image_change(
         and old_digest
         and new_digest
     ):
-        policy = target.app.services[after.name].pull_policy
-        is_local = policy in ("missing", "never")
-        hold = f"set image: {old}" if is_local else "set pull_policy: missing"
+        hold = "set pull_policy: missing"
+        if target.app.services[after.name].pull_policy in ("missing", "never"):
+            hold = f"set image: {old}"
         text = (
             f"the tag {new_tag} now points to a different image, which may upgrade the data in"
             f" {storage.description} for good. To keep the running image, {hold}"
         )
-        # With `missing` or `never`, only the owner's own pull, load or tag has moved the tag.
-        is_asked = is_local or policy == "always"
-        yield service_risk(RiskKind.IMAGE_CHANGED, after, text, only_tells=is_asked)
+        yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
 
 
 def _short(image: str) -> str:

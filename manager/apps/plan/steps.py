@@ -7,7 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Dependency
-from manager.apps.services.service_specs import with_force_update
+from manager.apps.services.service_specs import as_one_off, with_force_update
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.view import View
 from shoal.model.apps.change_order import StepOrder
@@ -49,6 +49,14 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def replaces_tasks(self) -> bool:
         return self.before is not None and not compare_specs(self.before.spec, self.spec)[0]
+
+    @property
+    def changes_service(self) -> bool:
+        """Whether the step does more than restart the service, or run it again."""
+        if self.before is None or self.action in (Action.REMOVE, Action.RECREATE):
+            return True
+        old, new = as_one_off(self.before.spec), as_one_off(self.spec)
+        return old.mode != new.mode or not is_same_spec(old, new)
 
     @property
     def spec_change(self) -> tuple[ServiceSpec | None, ServiceSpec | None]:

@@ -5,7 +5,9 @@ service create` does.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
+from enum import Enum, auto
 from typing import TypeVar
 from urllib.parse import urlencode
 
@@ -13,8 +15,11 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, read_answer
+from manager.agents.tag_lookups import TagQueries
 from manager.apps.compose.app_spec import AppService, AppSpec
+from manager.apps.intents.kinds import StaleTag
 from manager.apps.render.kept_images import KeptImages
+from manager.apps.render.moved_tags import has_data, moved_tag_warnings
 from manager.apps.render.platform_notices import (
     mismatch_notices,
     platform_notices,
@@ -38,7 +43,7 @@ from shoal.model.errors import (
 )
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.formats.json_names import SwarmJSON
-from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
+from shoal.model.formats.registry_auth import RegistryAuth, auth_for, decode_auth, encode_auth
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
@@ -68,10 +73,27 @@ class _Image(SwarmJSON, frozen=True):
 
 
 class _Pin(msgspec.Struct, frozen=True):
-    """An image name with its digest, and its platforms if known."""
+    """An image name with its digest, and its platforms if known.
+
+    With a `lookup_error`, it is the cluster's copy, which may not be the tag's present image.
+    """
 
     image: str
     platforms: tuple[Platform, ...] = ()
+    lookup_error: str = ""
+
+
+class _Move(Enum):
+    """Where a tag has moved to."""
+
+    SAME = auto()
+    """To an index that lists the earlier image."""
+    LOCAL = auto()
+    """To an image that was built, loaded or tagged in the cluster."""
+    OWN = auto()
+    """To a private image, or to one in the namespace of the user's login."""
+    PUBLIC = auto()
+    """To any other image, also if the registry does not say whether it is private."""
 
 
 class ImagePinner:
@@ -95,14 +117,19 @@ class ImagePinner:
         self._notices: list[str] = []
         self._refusals: list[str] = []
         self._app = self._code = ""
+        self._keeps_images = False
+        self._always_pulled: set[str] = set()
+        self._moves: dict[str, _Move] = {}
+        self._asking: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        self._stale: defaultdict[tuple[str, str], list[str]] = defaultdict(list)
 
     async def pinned(
         self, app: AppSpec, *, is_update: bool = False, asked_for: Collection[str] = ()
     ) -> AppSpec:
         """Return the app with its images pinned; raise if any image is missing.
 
-        The services `asked_for` also get images that were rolled back. An update decides by
-        itself about those images.
+        The services `asked_for` get their tags' present images, also in an app with data and
+        if they were rolled back. An update decides by itself about those images.
         """
         kept = None if is_update else KeptImages(self._view, app.name, asked_for)
         self._app = app.name
@@ -112,6 +139,12 @@ class ImagePinner:
         }
         specs = (service.spec for service in app.services.values())
         self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
+        self._keeps_images = has_data(self._view, app.name)
+        self._always_pulled = {
+            _tag_or_text(image_of(service.spec))
+            for service in app.services.values()
+            if service.pull_policy == "always"
+        }
         services = await run_by_key(
             (name, self._pinned(service, kept)) for name, service in app.services.items()
         )
@@ -122,6 +155,14 @@ class ImagePinner:
             app,
             services=services,
             notices=(*app.notices, *sorted(self._notices)),
+            warnings=(*app.warnings, *moved_tag_warnings(app.name, self.stale_tags())),
+        )
+
+    def stale_tags(self) -> tuple[StaleTag, ...]:
+        """Return the tags that `pinned` has not followed, or could not look up."""
+        return tuple(
+            StaleTag(tag=tag, services=tuple(sorted(keys)), lookup_error=error)
+            for (tag, error), keys in sorted(self._stale.items())
         )
 
     def built(self, app: AppSpec) -> frozenset[str]:
@@ -143,7 +184,7 @@ class ImagePinner:
             async with self._slots:
                 pin = await self._pin(service, reference)
                 if kept and reference.digest is None and image_of(spec) not in self._built:
-                    pin = await self._unless_rolled_back(service, pin, kept)
+                    pin = await self._unless_kept(service, reference, pin, kept)
         except ClusterError as error:
             self._refusals.append(
                 f"service {short_name(spec)}: image {image_of(spec)}: {error}"
@@ -184,13 +225,56 @@ class ImagePinner:
                 f"service {name} uses the cluster's copy of {reference.familiar}, because"
                 f" the registry lookup failed: {error}"
             )
-            return found
+            return replace(found, lookup_error=str(error))
 
-    async def _unless_rolled_back(
-        self, service: AppService, pin: _Pin, kept: KeptImages
+    async def _unless_kept(
+        self, service: AppService, tag: Reference, pin: _Pin, kept: KeptImages
     ) -> _Pin:
+        """Return the tag's image `pin`, or the earlier one that the service keeps."""
+        if pin.lookup_error and not service.pull_policy:
+            self._stale[tag.familiar, pin.lookup_error].append(short_name(service.spec))
         image = kept.choose(service, pin.image)
+        if image == pin.image and self._may_keep(service, tag):
+            earlier = kept.earlier(service, pin.image)
+            if earlier and (pin.lookup_error or not await self._follows(service, tag, earlier)):
+                image = earlier
         return pin if image == pin.image else await self._pin(service, parse_reference(image))
+
+    def _may_keep(self, service: AppService, tag: Reference) -> bool:
+        """Services with one tag move together, or a migration would run without its code."""
+        is_pulled = self._request.pull or tag.familiar in self._always_pulled
+        policy = service.pull_policy
+        return self._keeps_images and (policy == "missing" or not (policy or is_pulled))
+
+    async def _follows(self, service: AppService, tag: Reference, earlier: str) -> bool:
+        """Whether a service of an app with data leaves `earlier` for the tag's new image."""
+        async with self._asking[earlier]:  # one answer for all services, and one request
+            if earlier not in self._moves:
+                self._moves[earlier] = await self._move(tag, earlier)
+        move = self._moves[earlier]
+        if service.pull_policy == "missing":
+            return move is _Move.LOCAL
+        if move is _Move.PUBLIC:
+            self._stale[tag.familiar, ""].append(short_name(service.spec))
+        return move in (_Move.LOCAL, _Move.OWN)
+
+    async def _move(self, tag: Reference, earlier: str) -> _Move:
+        try:
+            found = await TagQueries(self._ask_agent, self._me).present_to_anyone(earlier)
+        except ClusterError as error:
+            is_private = isinstance(error, NotFound) and not is_temporary(error)
+            return _Move.OWN if is_private and not tag.is_official else _Move.PUBLIC
+        if found.is_local:
+            return _Move.LOCAL
+        if not (found.has_moved or earlier.endswith(found.digest)):  # else answers disagree
+            return _Move.SAME
+        login = decode_auth(self._login(tag))
+        is_users = login is not None and tag.path.startswith(f"{login.username.lower()}/")
+        return _Move.OWN if is_users else _Move.PUBLIC
+
+    def _login(self, reference: Reference) -> str:
+        sent = _header(reference.domain, self._request.credentials)
+        return sent or self._source_login(reference)
 
     async def _with_platforms(self, service: AppService, pin: _Pin) -> _Pin:
         """Look up the platforms of a known digest. The deploy does not depend on that."""
@@ -244,7 +328,7 @@ class ImagePinner:
     async def _describe(self, reference: Reference) -> _Pin:
         path = f"/distribution/{reference.familiar}/json"
         sent = _header(reference.domain, self._request.credentials)
-        headers = {"X-Registry-Auth": sent or self._source_login(reference)}
+        headers = {"X-Registry-Auth": self._login(reference)}
         try:
             found = await self._ask(self._me, path, headers, _Distribution)
         except NotFound as error:
@@ -260,6 +344,14 @@ class ImagePinner:
     ) -> T:
         request = self._ask_agent(host, path, headers)
         return await read_answer(request, kind, ANSWER_SECONDS, _not_found)
+
+
+def _tag_or_text(image: str) -> str:
+    """Return one spelling of a name. An invalid one is refused when it is pinned."""
+    try:
+        return parse_reference(image).tagged().familiar
+    except InvalidArgument:
+        return image
 
 
 def _not_found(status: int, body: bytes) -> NotFound:

@@ -1,4 +1,4 @@
-"""Keeps a tag from resolving to an image that a user has rolled back. Pure."""
+"""Finds the image that a service keeps if its tag's image is rolled back or unwanted. Pure."""
 
 from collections.abc import Collection, Iterator
 
@@ -21,6 +21,11 @@ class KeptImages:
         self._rolled_back = rolled_back_images(view, app)
         self._running = {
             service.spec.name: image_of(service.spec) for service in view.services_of_app(app)
+        }
+        self._with_digest = {
+            service.spec.name
+            for service in view.services_of_app(app)
+            if "@" in service.spec.labels.get(IMAGE_LABEL, "")
         }
         self._versions = sorted(view.all_keyed(AppVersion, app), key=lambda v: -v.number)
         self._kept: dict[tuple[str, str], list[AppService]] = {}
@@ -46,6 +51,20 @@ class KeptImages:
             " rolled back before"
         )
         return resolved
+
+    def earlier(self, service: AppService, resolved: str) -> str | None:
+        """Return the image that the app has for a tag, unless that is `resolved`.
+
+        Services with one tag share its image, as they share a host's under Compose. A service
+        whose file had a digest until now is meant to get the tag's present image.
+        """
+        spec, tag = service.spec, tag_of(resolved)
+        if spec.name in self._asked_for or spec.name in self._with_digest:
+            return None
+        others = sorted(self._running.values(), key=lambda image: (image != resolved, image))
+        images = (self._running.get(spec.name, ""), *others, *self._deployed_images(spec))
+        found = next((image for image in images if image.startswith(f"{tag}@")), None)
+        return found if found != resolved else None
 
     def _deployed_images(self, spec: ServiceSpec) -> Iterator[str]:
         """Yield a service's images since its file last changed the tag, newest first.

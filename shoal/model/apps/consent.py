@@ -47,11 +47,6 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "A database gets an image that may refuse, convert or misread its files.",
         "A rollback does not convert them back.",
     ),
-    RiskKind.IMAGE_CHANGED: _stops(
-        "A deploy gives a service with data the new image of its tag, and the service has no"
-        " `pull_policy`.",
-        "That image may upgrade the data for good.",
-    ),
     RiskKind.DATABASE_PASSWORD: _stops(
         "The password that a database was created with changes.",
         "The database keeps the old one, and refuses its clients and backups.",
@@ -87,6 +82,10 @@ CONSENT: Mapping[RiskKind, Rule] = {
     RiskKind.LIVE_BEFORE_PROMOTION: _tells(
         "A part of a canary or preview deploy takes effect before `shoal promote`.",
         "The project asks for that change, and the canary needs it.",
+    ),
+    RiskKind.IMAGE_CHANGED: _tells(
+        "A service with data gets an earlier image, or the new image of its tag.",
+        "You have asked for that image, or it is your own. Databases have their own check.",
     ),
     RiskKind.EDIT_UNDONE: _tells(
         "A change from the dashboard or `docker service update` is undone.",

@@ -55,6 +55,11 @@ class Reference(msgspec.Struct, frozen=True, kw_only=True):
         return self.name if _looks_like_domain(self.path.partition("/")[0]) else self.path
 
     @property
+    def is_official(self) -> bool:
+        """Whether it is one of Docker's official images, to which no user can push."""
+        return self.domain == DEFAULT_DOMAIN and self.path.startswith(_OFFICIAL)
+
+    @property
     def full(self) -> str:
         """The unambiguous form, for tools and stored objects."""
         return self.name + self._suffix()

@@ -10,6 +10,7 @@ from agent.images.on_disk.settings import ImageSettings
 from agent.images.push import Pusher
 from agent.images.registry.endpoints import RegistrySettings
 from agent.images.store import ImageStore
+from agent.images.tag_lookups import TagLookups
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.credential_helper_client import ask_helper
 from shoal.model.errors import FailedPrecondition, NotFound, Unauthenticated
@@ -80,6 +81,18 @@ async def test_pull_without_credentials_uses_the_helper(
     program = install(GIVES)
     assert (await store.pull(f"{host}/x:1")).repo_tags == (f"{host}/x:1",)
     assert program.with_name(f"{program.name}.asked").read_text() == f"get {host}\n"
+
+
+@pytest.mark.parametrize("scheme", ["Basic", "Bearer"])
+async def test_image_that_needs_the_helpers_login_is_not_public(
+    store: ImageStore, host: str, registry: Registry, install: Install, scheme: str
+) -> None:
+    registry.locked = scheme
+    install(GIVES)
+    lookups, image = TagLookups(store.registries, SystemClock()), parse_reference(f"{host}/x:1")
+    assert (await lookups.present(image, None)).digest
+    with pytest.raises(NotFound, match="without a login"):
+        await lookups.present_to_anyone(image)
 
 
 async def test_credentials_that_expire_during_a_pull_are_refreshed(

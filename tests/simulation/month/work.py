@@ -32,7 +32,7 @@ def _shop(image):
     data = {"type": "volume", "source": "data", "target": "/data"}
     services = project(
         web={"image": image, "deploy": {"replicas": 2}},
-        store={"image": "store", "pull_policy": "always", "volumes": [data]},
+        store={"image": "store", "volumes": [data]},
     )
     return services | {"volumes": {"data": {}}}
 

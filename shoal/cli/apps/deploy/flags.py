@@ -18,7 +18,7 @@ _SWITCHES = {
     "--force-recreate": "replace tasks even if nothing has changed",
     "--no-cache": "build without the cache",
     "--upgrade-data": "stop the app, and convert PostgreSQL's data to its new major version",
-    "--pull": "always pull the latest base images",
+    "--pull": "take the newest image of each tag, and the newest base images",
 }
 
 

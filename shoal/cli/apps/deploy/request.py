@@ -81,6 +81,7 @@ async def deploy_request(
         skip_data_check=options.skip_data_check,
         remove_orphans=options.remove_orphans,
         force_recreate=options.force_recreate,
+        pull=options.pull,
         no_backup=options.no_backup,
         backup_wait=options.backup_wait,
         timeout=options.timeout,

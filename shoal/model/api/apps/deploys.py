@@ -75,6 +75,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         skip_data_check: start a PostgreSQL image that would not open the existing files.
         remove_orphans: remove the app's services that the document does not have.
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
+        pull: follow tags that have moved, also in an app with data.
         no_backup: do not back up the volumes before an image changes.
         backup_wait: the seconds to wait for that backup; 0 for the label or the default.
         timeout: seconds that a service may go without progress; 0 for the default.
@@ -107,6 +108,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     skip_data_check: bool = False
     remove_orphans: bool = False
     force_recreate: bool = False
+    pull: bool = False
     no_backup: bool = False
     backup_wait: _WaitSeconds = 0
     timeout: int = 0

@@ -111,6 +111,9 @@ class AppCluster:
         self.release: int | None = 1
         self.moved: dict[str, str] = {}  # by repository, the name of its present content
         self.withdrawn: set[str] = set()  # repositories that the registry no longer has
+        self.private: set[str] = set()  # repositories that need a login
+        self.local: set[str] = set()  # those of images that were loaded in the cluster
+        self.limits_anonymous = False  # the registry's rate limit without a login is reached
         self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
         self.pulled: list[str] = []  # the names by digest of each image on a manager
@@ -240,15 +243,22 @@ class AppCluster:
             return 404, encode({"message": "connection refused"})
         self.registry_headers.append(headers["X-Registry-Auth"])
         if is_head:
-            tag, _, running = unquote(path.partition("image=")[2]).partition("@")
-            if tag.partition(":")[0] in self.withdrawn:
-                return 404, encode({"message": "manifest unknown"})
-            present = f"sha256:{self._digest(f'/distribution/{tag}/json')}"
-            return 200, encode(PresentTag(digest=present, has_moved=present != running))
+            return self._present_tag(path)
         digest = path.partition("@sha256:")[2][:64] or self._digest(path)
         return 200, encode(
             {"Descriptor": {"digest": f"sha256:{digest}"}, "Platforms": self.platforms}
         )
+
+    def _present_tag(self, path: str) -> tuple[int, bytes]:
+        tag, _, running = unquote(path.partition("image=")[2]).partition("@")
+        name, is_anonymous = tag.partition(":")[0], "anonymous=1" in path
+        if is_anonymous and self.limits_anonymous:
+            return 503, encode({"message": "too many requests"})
+        if name in self.withdrawn or (is_anonymous and name in self.private):
+            return 404, encode({"message": "manifest unknown"})
+        present = f"sha256:{self._digest(f'/distribution/{tag}/json')}"
+        found = PresentTag(digest=present, has_moved=present != running)
+        return 200, encode(replace(found, is_local=name in self.local))
 
     def _digest(self, path: str) -> str:
         if name := self.moved.get(path.removeprefix("/distribution/").partition(":")[0]):

@@ -37,6 +37,7 @@ async def test_definition_and_its_images_last_as_long_as_a_backup_of_a_volume(pl
     async with defined_apps(place) as own:
         await own.schedule(cron="@yearly")
         await asyncio.sleep(120)
+        own.apps.cluster.local = {"shop-web"}
         for release in range(3):
             own.apps.cluster.release += 1
             compose = SHOP.replace("${PASSWORD}", f"release{release}")

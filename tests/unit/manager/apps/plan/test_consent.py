@@ -44,7 +44,7 @@ STOPS = {
     RiskKind.OTHER_PROJECT: True,
     RiskKind.VARIABLE_REVEALED: True,
     RiskKind.LIVE_BEFORE_PROMOTION: False,
-    RiskKind.IMAGE_CHANGED: True,
+    RiskKind.IMAGE_CHANGED: False,
     RiskKind.APP_RENAMED: True,
     RiskKind.EDIT_UNDONE: False,
     RiskKind.DOMAIN_LOST: False,

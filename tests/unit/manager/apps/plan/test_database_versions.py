@@ -82,7 +82,7 @@ async def test_files_and_configuration_decide_instead_of_the_tag(shop):
     assert not await shop.risks(db(17, environment={"PG_MAJOR": "17"}))
     shop.databases.images[image_of(shop.service("db").spec)] = official(16)
     shop.databases.images["own:1"], shop.release = official(17), 2
-    assert CANNOT_OPEN in await refusal(shop, db("own:1"))
+    assert CANNOT_OPEN in await refusal(shop, db("own:1"), pull=True)
     for shop.databases.files["shop_data"] in ({}, {"": "15"}):
         assert not await shop.risks(db(15))
 
@@ -108,8 +108,8 @@ async def test_files_that_an_early_image_of_18_reached_by_a_link_are_protected(s
     assert not await shop.risks(db(18, command=["-c", "fsync=off"]))
     assert "Set PGDATA" in await refusal(shop, db(18, environment={"PGDATA": DATA}))
     shop.release = 2
-    assert f"Mount shop_data at {HOME}." in await refusal(shop, db(18))
-    await shop.plan(db(18, HOME))
+    assert f"Mount shop_data at {HOME}." in await refusal(shop, db(18), pull=True)
+    await shop.plan(db(18, HOME), pull=True)
 
 
 @simulated

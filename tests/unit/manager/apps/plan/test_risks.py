@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from shoal.model.apps.records import ProjectOrigin
-from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.locations import AnonymousVolumes
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 
@@ -46,10 +46,10 @@ async def test_repository_identifies_a_project_across_clones(shop: AppCluster) -
 async def test_moved_tag_is_risky_only_with_a_writable_volume(shop: AppCluster) -> None:
     await shop.deploy(database())
     shop.release = 2
-    (risk,) = await shop.risks(database())
+    (risk,) = await shop.risks(database(), pull=True)
     assert risk.startswith("service db: the tag db:latest now points to a different image")
     assert "pull_policy: missing" in risk
-    assert not await shop.risks(database(pull_policy="missing"))
+    assert not await shop.risks(database(pull_policy="missing"), pull=True)
     assert not await shop.risks(database(image="db:18"))
     assert not await shop.risks(database(image="db:latest@sha256:" + "a" * 64))
     await shop.deploy(database(mount(read_only=True)))
@@ -58,20 +58,10 @@ async def test_moved_tag_is_risky_only_with_a_writable_volume(shop: AppCluster) 
 
 
 @simulated
-async def test_moved_tag_needs_consent_unless_the_file_asks_for_it(shop: AppCluster) -> None:
-    await shop.deploy(database())
-    shop.release = 2
-    with pytest.raises(Conflict, match="now points to a different image"):
-        await shop.deploy(database(), confirmed=())
-    await shop.deploy(database(pull_policy="always"), confirmed=())
-    assert "now points to a different image" in shop.notices
-
-
-@simulated
 async def test_rebuilt_image_is_not_risky(shop: AppCluster) -> None:
     built = database(image="shop-db", build={"context": "."})
     for shop.release in (1, 2):
-        await shop.deploy(built, images={"db": "shop-db"})
+        await shop.deploy(built, images={"db": "shop-db"}, pull=True)
         assert "warning" not in shop.notices
     await shop.rollback()
     assert "warning" not in shop.notices
@@ -192,5 +182,6 @@ async def test_anonymous_image_volume_counts_as_data(shop: AppCluster) -> None:
         (risk,) = await shop.risks(document, remove_orphans=True)
         assert expected in risk
     shop.release = 2
-    (risk,) = await shop.risks(project(web="web", db="db"))
+    assert not await shop.risks(project(web="web", db="db"))
+    (risk,) = await shop.risks(project(web="web", db="db"), pull=True)
     assert "service db: the tag db:latest now points" in risk

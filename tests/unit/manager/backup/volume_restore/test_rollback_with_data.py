@@ -473,11 +473,12 @@ async def test_version_and_its_images_are_kept_as_long_as_its_backup(shop):
 def test_deploy_keeps_out_the_image_that_was_rolled_back_with_data(content):
     @with_shop
     async def run(shop):
-        await shop.update("web:1", api={"image": "api"})
+        api = {"image": "api", "pull_policy": "always"}
+        await shop.update("web:1", api=api)
         shop.cluster.moved = {"api": content}
-        await shop.update("web:1", api={"image": "api"})
+        await shop.update("web:1", api=api)
         assert (await shop.roll_back()).succeeded
-        assert (await shop.update("web:1", api={"image": "api"})).succeeded
+        assert (await shop.update("web:1", api=api)).succeeded
         assert contents(shop.cluster, "api") == ["api"]
 
     run()
