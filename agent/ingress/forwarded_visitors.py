@@ -1,18 +1,17 @@
 """Keeps a visitor whom another node forwards from passing as a private client. Pure.
 
-A node without a running Traefik forwards connections from its own IP address on the gateway
-network, so the visitor's address is unknown. Allow lists and `ClientIP()` therefore lose the
-other nodes' subnets. No real client has such an address: the host routes them to those nodes.
-This node's own subnet stays for its programs and containers, unless it proxies IPv6 visitors.
+A node without a running Traefik forwards connections, so the visitor's address is unknown.
+Traefik sees one of `HIDDEN_CLIENTS`, or that node's IP address on the gateway network if the
+client is on that node, or the node runs 0.7. Allow lists and `ClientIP()` therefore lose these
+ranges. No real client has such an address. This node's own subnet stays for its containers.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from ipaddress import IPv4Network, collapse_addresses, ip_network, summarize_address_range
 
-from agent.network.desired_state import Interface
 from agent.network.link_plan import ipv6_subnet_of
-from shoal.model.assignment import MeshPart
+from shoal.model.assignment import HIDDEN_CLIENTS, MeshPart
 from shoal.model.formats.addresses import AnyNetwork
 from shoal.model.ingress.rule_parts import with_client_ips
 from shoal.model.ingress.traefik_options import ALLOW_LISTS, NOBODY, Options
@@ -28,17 +27,8 @@ def forwarding_ranges(mesh: MeshPart) -> tuple[str, ...]:
 @lru_cache(maxsize=1)  # each assignment repeats all peers
 def _merged(subnets: tuple[str, ...], prefix6: str) -> tuple[str, ...]:
     ipv4 = [str(network) for network in collapse_addresses(map(IPv4Network, subnets))]
-    return (*ipv4, *(ipv6_subnet_of(prefix6, subnet) for subnet in ipv4 if prefix6))
-
-
-def proxying_ranges(traefik: Interface, *, host_has_ipv6: bool) -> tuple[str, ...]:
-    """Return this node's subnet if the userland proxy passes IPv6 visitors on from there.
-
-    It does so if Traefik has no IPv6 address, because the gateway network's MTU is too small.
-    """
-    if traefik.ipv6 or not host_has_ipv6:
-        return ()
-    return (str(ip_network(traefik.addresses[0], strict=False)),)
+    ipv6 = [ipv6_subnet_of(prefix6, subnet) for subnet in ipv4 if prefix6]
+    return (*ipv4, *ipv6, *HIDDEN_CLIENTS)
 
 
 def router_without(forwarders: Sequence[str], router: Options) -> Options:

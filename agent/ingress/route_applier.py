@@ -18,7 +18,6 @@ import structlog
 from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
 from agent.ingress.default_certificate import self_signed
-from agent.ingress.forwarded_visitors import proxying_ranges
 from agent.ingress.hang_watch import HangWatch, Patience
 from agent.ingress.health_url import NodeHealth
 from agent.ingress.loopback import TraefikClient, open_loopback
@@ -32,7 +31,6 @@ from agent.network.desired_state import GWBRIDGE
 from agent.network.host_network import HostNetwork
 from agent.network.proxy_access import Backends, route_through_gateway
 from agent.network.quic_mtu import fit_quic_handshake
-from agent.network.sysctls import has_ipv6
 from shoal.common.aio.concurrent import alongside
 from shoal.common.clock import monotonic
 from shoal.common.linux.programs import NOBODY
@@ -94,7 +92,6 @@ class RouteApplier:
         self._probe = "/loaded/nothing"  # of the last file that this agent has written
         self._written: tuple[int, ...] = ()
         self._is_rejected = False
-        self._proxying_ranges: tuple[str, ...] = ()
         self._hangs = HangWatch(patience)
         self._held = HeldConnections(wake)
         self._open: Backends = frozenset()
@@ -227,7 +224,6 @@ class RouteApplier:
     async def _serve(self, container: Container, pid: int) -> None:
         netns, endpoint = f"/proc/{pid}/ns/net", container.record.endpoint
         if endpoint is not None and (interface := endpoint.on(GWBRIDGE)) is not None:
-            self._proxying_ranges = proxying_ranges(interface, host_has_ipv6=has_ipv6())
             await asyncio.to_thread(route_through_gateway, netns, interface)
             await asyncio.to_thread(fit_quic_handshake, netns, interface)
         if self.wanted is None and self._open:  # a restart has closed it, and no load follows
@@ -362,7 +358,7 @@ class RouteApplier:
             stopping=wanted.stopping,
             again=again,
             health=wanted.health,
-            forwarders=(*wanted.forwarders, *self._proxying_ranges),
+            forwarders=wanted.forwarders,
         )
         # Traefik reloads on every event in its directory; a rename is a single event.
         write_file(self._directory / "next", file.content, _FOR_TRAEFIK)

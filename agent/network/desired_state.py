@@ -28,6 +28,8 @@ ANY_ADDRESS = "0.0.0.0"  # noqa: S104 - what Docker calls it; reserving it is th
 ANY_ADDRESS6 = "::"
 RESOLVER = "127.0.0.11"
 """Address of the DNS server inside each container, as with Docker."""
+PROXIED_SOURCE = "127.88.99.1"
+"""The address from which the userland proxy connects for a client that is not on loopback."""
 DEFAULT_VNI = 4095
 DEFAULT_VXLAN_PORT = 4789
 

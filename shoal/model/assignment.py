@@ -195,6 +195,14 @@ class MeshPart(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     ingress: AssignedNetwork | None = None
 
 
+HIDDEN_CLIENTS = ("192.88.99.128/25", "64:ff9b::c058:6380/121")
+"""The addresses that a task sees for clients whose own address a node cannot keep.
+
+They are the unused half of the retired 6to4 relay range (RFC 7526), and its NAT64 form. Unlike
+the ranges for benchmarks, documentation and carriers, it is not on the usual private lists.
+"""
+
+
 def mesh_prefix6(cluster: ClusterID) -> str:
     """Return the cluster's unique local IPv6 /96 (RFC 4193); every manager computes the same.
 

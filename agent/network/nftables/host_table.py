@@ -26,6 +26,7 @@ import msgspec
 from agent.network.desired_state import DEFAULT_VXLAN_PORT, GatewayNetwork
 from agent.network.link_plan import KernelNames, gateway_of, ipv6_of, ipv6_subnet_of
 from agent.network.local_networks import LocalNetwork
+from agent.network.nftables import forwarded_clients
 from agent.network.nftables.encryption_rules import encryption_chains
 from agent.network.nftables.pick_chains import chain_name
 from agent.network.nftables.port_rules import Element, PublishedPort
@@ -49,6 +50,7 @@ _SETS = {
     "peers": "set peers { type ipv4_addr; }",
     "bridged": "set bridged { type ifname . ifname; }",
     "routed": "set routed { type ipv4_addr . ipv4_addr . inet_service; }",
+    **forwarded_clients.MARK_SETS,
 }
 _ROUTED = "ip saddr . ip daddr . tcp dport @routed"
 """Matches traffic from the ingress proxy to a routed port of a task."""
@@ -113,6 +115,7 @@ def make_ruleset(
             if gateway_network
             else (),
             "bridged": tuple(f"{bridge} . {bridge}" for bridge in bridges),
+            **forwarded_clients.peer_marks(gateway_network),
         },
     )
 
@@ -167,6 +170,7 @@ def _base(
             *_internal(names, user_networks),
             "ct state established,related accept",
             "ct status dnat accept",
+            *(f"iifname {ours} {rule}" for rule in forwarded_clients.NO_CALLS_BACK),
             f"iifname {local} oifname {local} accept",
             f"iifname {tasks} {_ROUTED} accept",
             # traffic to a port that is published on another host
@@ -175,9 +179,10 @@ def _base(
         ),
         "postrouting": (
             "type nat hook postrouting priority 95;",
+            *forwarded_clients.source_rules(vxlan, ours, gateway_network),
             *_source_rewriting(local, ours, local_subnet),
             *(rule for net in user_networks for rule in _user_rewriting(names, net, ours)),
-            *_gateway_source_rewriting(tasks, vxlan, ours, gateway_network),
+            *_gateway_source_rewriting(tasks, ours, gateway_network),
         ),
     }
 
@@ -253,26 +258,22 @@ def _set(members: Iterable[str]) -> str:
 
 
 def _gateway_source_rewriting(
-    tasks: str, vxlan: str, ours: str, gateway_network: GatewayNetwork | None
+    tasks: str, ours: str, gateway_network: GatewayNetwork | None
 ) -> tuple[str, ...]:
-    """Return SNAT rules so that remote tasks' replies return through this host."""
+    """Return SNAT rules for the connections of this host's tasks."""
     if gateway_network is None:
         return ()
     gateway = gateway_of(gateway_network.subnet)
     return (
-        (
-            f"oifname {vxlan} ct status dnat ip saddr != {gateway_network.subnet}"
-            f" snat ip to {gateway}"
-        ),
         # the bridge would not pass a direct reply to the proxy
         f"oifname {tasks} ip saddr {gateway_network.subnet} {_ROUTED} snat ip to {gateway}",
         *_source_rewriting(tasks, ours, IPv4Network(gateway_network.subnet)),
-        *_source_rewriting6(tasks, vxlan, ours, gateway_network),
+        *_source_rewriting6(tasks, ours, gateway_network),
     )
 
 
 def _source_rewriting6(
-    tasks: str, vxlan: str, ours: str, gateway_network: GatewayNetwork
+    tasks: str, ours: str, gateway_network: GatewayNetwork
 ) -> tuple[str, ...]:
     """Masquerade outgoing IPv6 packets: the gateway network is not routable."""
     if not gateway_network.prefix6:
@@ -280,7 +281,6 @@ def _source_rewriting6(
     gateway = ipv6_of(gateway_network.prefix6, gateway_of(gateway_network.subnet))
     subnet = ipv6_subnet_of(gateway_network.prefix6, gateway_network.subnet)
     return (
-        f"oifname {vxlan} ct status dnat ip6 saddr != {subnet} snat ip6 to {gateway}",
         f"ip6 saddr {subnet} oifname {tasks} ct status dnat snat ip6 to {gateway}",
         f"ip6 saddr {subnet} oifname != {ours} masquerade",
     )

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from agent.network.desired_state import Protocol
 
 _CONNECT_SECONDS = 10.0
+_BIND_ADDRESS_NO_PORT = 24  # IP_BIND_ADDRESS_NO_PORT
 
 
 class RequestedPort(NamedTuple):
@@ -29,6 +30,16 @@ def open_socket(protocol: Protocol, family: int) -> socket.socket:
     made = socket.socket(family, kind, socket.IPPROTO_SCTP if protocol == "sctp" else 0)
     made.setblocking(False)
     return made
+
+
+def bind_source(made: socket.socket, address: str) -> None:
+    """Choose the source address, and let `connect` choose the port; close on OSError."""
+    try:
+        made.setsockopt(socket.IPPROTO_IP, _BIND_ADDRESS_NO_PORT, 1)
+        made.bind((address, 0))
+    except OSError:
+        made.close()
+        raise
 
 
 async def connect_backend(

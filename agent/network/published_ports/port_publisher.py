@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from agent.network.desired_state import (
     ANY_ADDRESS6,
+    PROXIED_SOURCE,
     Endpoint,
     GatewayNetwork,
     IngressPort,
@@ -45,6 +46,7 @@ from agent.network.proxy_access import Backends, routed_elements
 from agent.network.published_ports.backend_connection import (
     BackendSocket,
     RequestedPort,
+    bind_source,
     open_socket,
 )
 from agent.network.published_ports.freed_ports import FreedPorts
@@ -273,7 +275,10 @@ class PortPublisher:
         if target is None:
             return None
         family = socket.AF_INET6 if ":" in target[0] else socket.AF_INET
-        return open_socket(requested.protocol, family), target
+        made = open_socket(requested.protocol, family)
+        if family == socket.AF_INET and requested.address != "::1":
+            bind_source(made, PROXIED_SOURCE)
+        return made, target
 
     def destroy(self) -> None:
         """Delete the table and release all ports."""

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable, Sequence
 from ipaddress import IPv6Address, ip_address, ip_interface, ip_network
 
+from shoal.model.assignment import HIDDEN_CLIENTS
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import AnyNetwork, is_ip_address, network_of
 from shoal.model.formats.numbers import parse_bool
@@ -82,6 +83,9 @@ def forgery_risk(text: str, forwarders: Iterable[str]) -> str:
     network = ip_network(text, strict=False)
     if network.prefixlen < _SHORTEST_PREFIX[network.version] or _overlap(network, _IPV4_MAPPED):
         return "the range is so wide that it contains visitors"
+    for hidden in HIDDEN_CLIENTS:
+        if _overlap(network, ip_network(hidden)):
+            return f"it overlaps {hidden}, from which nodes pass on visitors' connections"
     for own in forwarders:
         if _overlap(network, ip_network(own)):
             return (

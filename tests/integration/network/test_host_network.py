@@ -112,7 +112,8 @@ async def test_client_address_is_kept_for_local_tasks_only(networks: Networks) -
             "one",
             ADDRESSES[OUTSIDE],
         )
-        assert await ask(namespace(OUTSIDE), ADDRESSES["b"], 8080) == ("one", "10.98.2.1")
+        _, forwarded = await ask(namespace(OUTSIDE), ADDRESSES["b"], 8080)
+        assert forwarded.startswith("192.88.99.")
 
 
 async def test_container_reaches_itself_through_the_routing_mesh(networks: Networks) -> None:

@@ -5,10 +5,8 @@ import pytest
 from agent.ingress.forwarded_visitors import (
     forwarding_ranges,
     middleware_without,
-    proxying_ranges,
     router_without,
 )
-from agent.network.desired_state import GWBRIDGE, Interface
 from shoal.model.assignment import MeshPart, Peer
 from shoal.model.ingress.front_proxies import is_within
 
@@ -56,9 +54,8 @@ def test_rule_that_matches_no_node_is_unchanged(rule: str) -> None:
     assert router_without(FORWARDERS, {"rule": rule}) == {"rule": rule}
 
 
-def test_own_subnet_forwards_only_if_ipv6_visitors_cannot_reach_traefik() -> None:
-    ipv4_only = Interface(network=GWBRIDGE, addresses=("10.128.4.2/22",))
-    both = Interface(network=GWBRIDGE, addresses=("10.128.4.2/22", "fd00:1::a80:402/118"))
-    assert proxying_ranges(ipv4_only, host_has_ipv6=True) == ("10.128.4.0/22",)
-    assert proxying_ranges(ipv4_only, host_has_ipv6=False) == ()
-    assert proxying_ranges(both, host_has_ipv6=True) == ()
+def test_wide_list_does_not_admit_a_hidden_client() -> None:
+    wide = {"ipAllowList": {"sourceRange": ["192.0.0.0/8"]}}
+    ranges = middleware_without(FORWARDERS, wide)["ipAllowList"]["sourceRange"]
+    assert not is_within("192.88.99.200", ranges)
+    assert is_within("192.168.1.1", ranges)

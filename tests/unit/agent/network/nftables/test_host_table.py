@@ -77,11 +77,14 @@ def test_difference_touches_only_what_changed() -> None:
     assert new.picks == {(4, 1)}
 
 
-def test_new_peer_changes_one_set_and_new_gateway_keeps_hooks() -> None:
+def test_new_peer_changes_only_sets_and_new_gateway_keeps_hooks() -> None:
     peers = (*GATEWAY_NETWORK.peers, Peer(node="c", underlay="192.0.2.3", subnet="10.0.3.0/24"))
     assert difference(
         rules(), rules(gateway_network=replace(GATEWAY_NETWORK, peers=peers))
-    ) == ("add element inet shoal_sh0 peers { 192.0.2.3 }\n")
+    ) == (
+        "add element inet shoal_sh0 marks4 { 10.0.3.0 }\n"
+        "add element inet shoal_sh0 peers { 192.0.2.3 }\n"
+    )
     text = difference(rules(gateway_network=None), rules())
     assert "flush chain inet shoal_sh0 postrouting\n" in text
     assert "type nat hook" not in text

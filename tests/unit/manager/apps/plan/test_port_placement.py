@@ -281,14 +281,14 @@ async def test_status_shows_the_nodes_that_see_clients(shop: AppCluster) -> None
 
 
 @simulated
-async def test_every_deploy_warns_of_an_open_relay_until_clients_keep_their_address(
+async def test_every_deploy_warns_of_failing_spf_checks_until_clients_keep_their_address(
     shop: AppCluster,
 ) -> None:
     for _ in range(2):
         await shop.deploy(app(mail=service(ports=MESH)))
         assert "warning: service mail: on port 2525, a client" in shop.notices
-        assert "open relay" in shop.notices
+        assert "SPF checks" in shop.notices
     local = {"labels": {"shoal.ingress.local-only": "true"}}
     for fixed in (service(ports=MESH, deploy=local), service(ports=HOST_MODE)):
         await shop.deploy(app(mail=fixed))
-        assert "open relay" not in shop.notices
+        assert "SPF checks" not in shop.notices

@@ -18,9 +18,9 @@ def warnings(*ports: tuple[int, int]) -> list[str]:
 @pytest.mark.parametrize(
     ("ports", "named", "danger"),
     [
-        ([(25, 25), (587, 587), (993, 993)], "ports 25, 587", "open relay"),
-        ([(25, 2525)], "port 25", "open relay"),
-        ([(5353, 53), (5353, 53)], "port 5353", "open resolver"),
+        ([(25, 25), (587, 587), (993, 993)], "ports 25, 587", "SPF checks"),
+        ([(25, 2525)], "port 25", "SPF checks"),
+        ([(5353, 53), (5353, 53)], "port 5353", "as an outsider"),
         ([(0, 3478)], "port 3478", "tells clients a wrong address"),
     ],
 )
