@@ -6,6 +6,7 @@ release before 0.6 made of the same file, so that an unchanged project restarts 
 
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.networks.bridge_links import with_bridge_links
+from manager.apps.networks.internal_ports import without_internal_ports
 from manager.apps.networks.lan_routes import with_lan_routes
 from manager.apps.networks.port_ranges import with_chosen_ports
 from manager.state.view import View
@@ -13,4 +14,5 @@ from manager.state.view import View
 
 def with_networking(view: View, app: AppSpec) -> AppSpec:
     """Return the app with links, default routes and published ports, and their notices."""
-    return with_chosen_ports(view, with_lan_routes(view, with_bridge_links(view, app)))
+    routed = with_lan_routes(view, with_bridge_links(view, app))
+    return with_chosen_ports(view, without_internal_ports(view, routed))
