@@ -138,7 +138,8 @@ class Protection:
         if broken := [peer.name for peer in router.peers if not peer.backend]:
             raise Unclear(
                 f"domain {domain.name} must get the protection of router {broken[0]}, whose"
-                " labels the ingress cannot use: correct or remove those labels"
+                " labels the ingress cannot use: correct or remove those labels, or remove"
+                " traefik.enable=false if the service has it"
             )
         others = self._leading_to.get(
             (self._http.owner(router.backend, service) or service).id, ()

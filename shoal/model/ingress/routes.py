@@ -202,6 +202,9 @@ class _LabelReader:
                     known = words[2:] and words[1] in ("routers", "services", "middlewares")
                     self._wrong.add(tuple(words[1:3]) if known else ())
         if not options.get("enable", True):
+            # A domain is still served, and must not lose its password with these routers.
+            routers = options.get("http", {}).get("routers", {})
+            self._unreadable += (_closed(n) for n in routers if routers[n].get("middlewares"))
             self._problems, self._wrong = [], set()
             return {}
         return dict(options.get("http", {}))
@@ -251,9 +254,7 @@ class _LabelReader:
                     )
             except ValueError as error:
                 self._problems.append(f"router {name}: {error}")
-                self._unreadable.append(
-                    Router(name=name, rule=Rule(""), priority=0, schemes=(), backend="")
-                )
+                self._unreadable.append(_closed(name))
 
     def _redirect_routers(self, serving: Sequence[Router]) -> Iterator[Router]:
         """Yield a router for each redirected domain; raises ValueError."""
@@ -345,6 +346,10 @@ class _LabelReader:
         name = f"{self._service}:{route.host}{route.path}"
         self._backends[name] = options
         return name
+
+
+def _closed(name: str) -> Router:
+    return Router(name=name, rule=Rule(""), priority=0, schemes=(), backend="")
 
 
 def _middleware_problem(options: Options) -> str:

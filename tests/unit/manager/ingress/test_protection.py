@@ -266,3 +266,17 @@ async def test_review_app_has_the_protection_of_its_project(visitors: Visitors) 
     domain = next(service[key] for key in ("x-shoal-domain", "x-shoal-host") if key in service)
     assert await visitors.deploy({"web": web(http, domain)})
     assert asks_for_password(visitors, f"{domain}/admin")
+
+
+@pytest.mark.parametrize("http", [PROTECTED, {**LOGIN, "routers.a.middlewares": "login"}])
+def test_disabled_labels_do_not_leave_a_domain_without_its_password(http) -> None:
+    spec = labelled("shop_web", "new.test:80", http)
+    apps = Apps(replace(spec, labels={**spec.labels, "traefik.enable": "false"}))
+    assert apps.table().routing.backends == frozenset()
+    assert "traefik.enable=false" in apps.problems()
+
+
+def test_disabled_labels_without_middlewares_leave_the_domain_alone() -> None:
+    spec = labelled("shop_web", "new.test:80", {"routers.a.rule": SITE})
+    table = Apps(replace(spec, labels={**spec.labels, "traefik.enable": "false"})).table()
+    assert [(route.url, route.tasks) for route in table.routes] == [("https://new.test", 1)]
