@@ -36,6 +36,7 @@ from manager.apps.intents.transitions import next_state, specs_to_configure, sto
 from manager.apps.intents.update import check_update
 from manager.apps.networks.external_networks import check_external_networks
 from manager.apps.networks.open_databases import open_database_risks
+from manager.apps.networks.own_proxies import own_proxy_risks
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.backup_or_restore import with_data_work
 from manager.apps.plan.canary.planning import with_canaries
@@ -321,7 +322,7 @@ class Pipeline:
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)
-        risks += tuple(open_database_risks(view, target.app))
+        risks += (*open_database_risks(view, target.app), *own_proxy_risks(view, target))
         if target.deploy and (ignored := target.deploy.ignored_overrides):
             is_new = not view.services_of_app(target.app.name)
             risks += tuple(override_risks(ignored, state.sources.files(), is_new_app=is_new))

@@ -55,6 +55,10 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "A known database's port is newly published, and its entry names no IP address.",
         "The database is open on all IP addresses, also behind ufw.",
     ),
+    RiskKind.OWN_TRAEFIK: _stops(
+        "The ingress begins to serve the labels of a service behind your own Traefik.",
+        "Those routes become public, even if your Traefik is private.",
+    ),
     RiskKind.IGNORED_OVERRIDE: _stops(
         "An app first gets an override file that Git ignores, and that `-f` does not name.",
         "Settings for development can open ports and turn off passwords.",

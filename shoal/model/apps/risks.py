@@ -33,6 +33,7 @@ class RiskKind(StrEnum):
     DATABASE_VERSION = "database-version"
     DATABASE_PASSWORD = "database-password"  # noqa: S105 - the kind's name
     DATABASE_PORT = "database-port"
+    OWN_TRAEFIK = "own-traefik"
     IGNORED_OVERRIDE = "ignored-override"
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"

@@ -38,6 +38,7 @@ STOPS = {
     RiskKind.DATABASE_VERSION: True,
     RiskKind.DATABASE_PASSWORD: True,
     RiskKind.DATABASE_PORT: True,
+    RiskKind.OWN_TRAEFIK: True,
     RiskKind.IGNORED_OVERRIDE: True,
     RiskKind.MIGRATION_ENDED: True,
     RiskKind.JOB_STOPPED: True,
