@@ -6,6 +6,7 @@ import shlex
 from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import server_run
+from manager.apps.services.database_mounts import is_database_server
 from manager.apps.services.spec_entries import container_of, entry_for
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.orchestration.tasks.slots import unreachable
@@ -32,12 +33,6 @@ from shoal.model.volumes.locations import VolumeClaim
 
 _KEPT_LABELS = (APP_LABEL, IMAGE_LABEL, shoal_labels.PIN_VOLUMES, shoal_labels.ABANDON_VOLUMES)
 _DROPPED_OPTIONS = (run_options.PUBLISH, POST_START, PRE_STOP)
-_SERVERS = """
-    clickhouse-server cockroach elasticsearch etcd influxd keydb-server mariadbd mariadbd-safe
-    minio mongod mysqld mysqld_safe pg_ctl postgres postmaster rabbitmq-server redis-server
-    sqlservr valkey-server
-"""
-"""Programs that own their data directory. Their lock files do not work across containers."""
 
 
 def run_spec(view: View, service: Service, request: RunRequest, suffix: str) -> ServiceSpec:
@@ -91,7 +86,7 @@ def runs_own_program(service: Service, request: RunRequest) -> bool:
     ):
         return True
     programs = (*request.entrypoint[:1], *request.command[:1])
-    return any(posixpath.basename(program) in _SERVERS.split() for program in programs)
+    return any(map(is_database_server, programs))
 
 
 def check_data_is_free(view: View, service: Service) -> None:

@@ -5,11 +5,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from manager.apps.history.edits_outside_files import edits_of, undone_edits
-from manager.apps.history.versions import running_rollout
-from manager.apps.intents.kinds import Deploy, Scale
+from manager.apps.history.versions import running_rollout, stored_versions
+from manager.apps.intents.kinds import Deploy, Restore, Scale
+from manager.apps.plan.databases.second_writers import second_writer_risks
+from manager.apps.plan.placement.left_data import constraint_risks, orphan_risks
 from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
+from manager.apps.services.database_mounts import database_mounts
 from manager.apps.services.service_risks import (
     adopted_paths,
     canary_risks,
@@ -23,7 +26,7 @@ from manager.state.view import View, adopted_volumes
 from shoal.model.apps.domains import label_routes, own_routes, served_domains
 from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, is_job, mounts_in
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import flag_domains
@@ -43,7 +46,10 @@ def deploy_risks(
         risks += rename_risks(view, deploy, [step.spec for step in steps])
         risks += deploy.binds.risks
         released = deploy.binds.released
-    writers = _writers_outside(view, target.app.name)
+        risks += orphan_risks(view, deploy.orphans, steps)
+    risks += second_writer_risks(view, target.app.name, steps)
+    if target.intent.swap is None and not isinstance(target.intent, Restore):
+        risks += constraint_risks(view, changing)
     for step in changing:
         risks += _undone_edits(view, target, step)
         old = step.before and _without_volumes(step.before, released)
@@ -52,11 +58,9 @@ def deploy_risks(
             risks += _removal(step.spec, mounts, pinning_paths(view, old), steps)
             risks += _lost_domains(view, step.spec, steps)
             continue
-        risks += _shared_with_others(step, writers)
         if old is not None:
             own = (*service_risks(view, old, step.spec), *device_risks(old.spec, step.spec))
-            # A rollback asks for the earlier mounts, and named storage keeps its data.
-            is_asked = bool(target.restores) and all(s.source for s in mounts.values())
+            is_asked = _asks_for_mounts(view, target, step, mounts)
             risks += (
                 replace(risk, only_tells=is_asked and risk.kind == RiskKind.VOLUME_DETACHED)
                 for risk in own
@@ -70,6 +74,32 @@ def deploy_risks(
     removed = [s.before for s in steps if s.before and s.action is Action.REMOVE]
     risks += stop_risks(view, view.services_of_app(app) if target.intent.swap else removed)
     return tuple(dict.fromkeys(_for_correction(view, target, risk) for risk in risks))
+
+
+def _asks_for_mounts(
+    view: View, target: Target, step: ServiceStep, mounts: Mapping[str, Storage]
+) -> bool:
+    """Whether a rollback plainly asks for the earlier mounts. Named storage keeps its data.
+
+    After a release that has worked, it does not ask for outdated data or an empty database.
+    """
+    if not (target.restores and step.before and all(s.source for s in mounts.values())):
+        return False
+    has_worked = any(
+        version.state is VersionState.DEPLOYED
+        and (spec := version.services.get(step.spec.name)) is not None
+        and mounts_in(spec) == mounts_in(step.before.spec)
+        for version in stored_versions(view, target.app.name)
+    )
+    if target.intent.swap is not None or not has_worked:
+        return True
+    if any(device_risks(step.before.spec, step.spec)):
+        return False
+    earlier, of_database = data_mounts(step.spec), database_mounts(step.before.spec)
+    return not any(
+        storage not in earlier.values() and (path in earlier or path in of_database)
+        for path, storage in mounts.items()
+    )
 
 
 def _for_correction(view: View, target: Target, risk: RiskyChange) -> RiskyChange:
@@ -226,27 +256,3 @@ def _lost_domains(
                 " once that service exists"
             )
             yield service_risk(RiskKind.DOMAIN_LOST, spec, text)
-
-
-def _writers_outside(view: View, app: str) -> dict[Storage, str]:
-    """Return the named volumes that services outside this app write to."""
-    return {
-        storage: service.spec.name
-        for service in view.services()
-        if app_of(service.spec.labels) != app
-        for storage in data_mounts(service.spec).values()
-        if storage.type == "volume" and "{{" not in storage.source
-    }
-
-
-def _shared_with_others(
-    step: ServiceStep, writers: dict[Storage, str]
-) -> Iterator[RiskyChange]:
-    for storage in step.new_storage:
-        if storage in writers:
-            text = (
-                f"it will write to {storage.description}, which service {writers[storage]}"
-                " outside this app writes to as well. That corrupts a database: use another"
-                " volume, or mount it read-only"
-            )
-            yield service_risk(RiskKind.VOLUME_SHARED, step.spec, text)

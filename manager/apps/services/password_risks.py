@@ -1,17 +1,12 @@
 """Finds changes of a password that a database reads only when it creates its data. Pure."""
 
 import posixpath
-import re
 from collections.abc import Container, Iterator
 from shlex import quote
 
+from manager.apps.services.database_mounts import accounts_at
 from manager.apps.services.new_data import new_data, unused_data
-from manager.apps.services.password_table import (
-    OF_MARIADB,
-    OF_MYSQL,
-    OF_OTHERS,
-    InitialPassword,
-)
+from manager.apps.services.password_table import InitialPassword
 from manager.apps.services.service_risks import adopted_paths
 from manager.apps.services.spec_entries import container_of
 from manager.operations.secrets_and_configs import secret_bytes
@@ -20,7 +15,6 @@ from manager.store.encryption import Sealer
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.apps.warnings import password_warning
-from shoal.model.host_paths import is_within
 from shoal.model.ids import ConfigID, SecretID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -64,23 +58,8 @@ def database_accounts(view: View, old: Service, spec: ServiceSpec) -> Iterator[I
     paths = [
         path for path, storage in data_mounts(spec, adopted).items() if storage in storages
     ]
-    if not paths:
-        return
-    container, variables = container_of(spec), _variables(spec)
-    settings = "\n".join((" ".join((*container.command, *container.args)), *container.env))
-    is_mariadb = "mariadb" in container.image or any(
-        n.startswith("MARIADB_") for n in variables
-    )
-    for account in (*(OF_MARIADB if is_mariadb else OF_MYSQL), *OF_OTHERS):
-        chosen = re.findall(account.setting, settings) if account.setting else ()
-        common = account.common_directories if account.image in container.image else ()
-        if any(
-            path in common
-            or any(is_within(path, top) for top in account.directories)
-            or any(is_within(directory, path) for directory in chosen)
-            for path in paths
-        ):
-            yield account
+    if paths:
+        yield from accounts_at(spec, paths)
 
 
 def _variables(spec: ServiceSpec) -> dict[str, str]:

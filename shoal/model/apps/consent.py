@@ -28,11 +28,12 @@ def _tells(change: str, reason: str) -> Rule:
 
 CONSENT: Mapping[RiskKind, Rule] = {
     RiskKind.VOLUME_SHARED: _stops(
-        "A service with data gets a second replica, or a volume that holds other data.",
+        "A service with data gets a second replica or writer, or a volume that holds other"
+        " data.",
         "Two writers corrupt a database.",
     ),
     RiskKind.VOLUME_DETACHED: _stops(
-        "A volume is replaced, dropped or mounted at another path.",
+        "A volume is replaced, dropped, mounted at another path, or left on another node.",
         "The service starts without its data, and writes new data elsewhere.",
     ),
     RiskKind.OUTSIDE_VOLUMES: _stops(

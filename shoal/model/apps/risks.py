@@ -17,7 +17,7 @@ from shoal.model.defaults import Mode, mode_of
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.data_mounts import Storage, data_mounts
 from shoal.model.volumes.local_volumes import volume_mounts
 
 MAX_CONFIRMATIONS = 5
@@ -114,8 +114,12 @@ def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
     shared = [
         storage for storage in data_mounts(after).values() if storage.is_shared_by_replicas
     ]
-    if not shared or not _scales_out(before, after):
-        return
+    if shared and _scales_out(before, after):
+        yield sharing_text(after, shared)
+
+
+def sharing_text(after: ServiceSpec, shared: Collection[Storage]) -> str:
+    """Say what happens if all replicas of a service write to this storage."""
     effect = "they share the same files, which corrupts a database"
     if not is_on(after.labels, SHARE_VOLUMES) or any(
         storage.type == "bind" for storage in shared
@@ -125,7 +129,7 @@ def _scaling(before: ServiceSpec, after: ServiceSpec) -> Iterator[str]:
             " nodes may have different data"
         )
     names = " and ".join(dict.fromkeys(storage.description for storage in shared))
-    yield (
+    return (
         f"{most_replicas(after)} replicas will write to {names}: {effect}. Keep 1 replica"
         " unless the program supports shared files"
     )

@@ -3,6 +3,7 @@
 from manager.apps.plan.databases.servers import server_of
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.database_mounts import database_mounts
 from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.tasks.slots import slot_key_of
@@ -138,6 +139,8 @@ def _why_files_are_not_shared(spec: ServiceSpec, source: str) -> str:
     container = spec.task_template.container_spec
     if container is not None and (server := server_of(container, None)) is not None:
         return f"two {server.product} servers cannot share the files in {source}"
+    if database_mounts(spec):
+        return f"two database servers cannot share the files in {source}"
     return (
         f"it writes to {source}. If two versions of the program can share those files, which no"
         " database can, set x-shoal-overlap: true"

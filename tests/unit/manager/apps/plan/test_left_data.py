@@ -1,0 +1,87 @@
+"""A service does not start without its existing data, unless the owner consents."""
+
+from typing import Any
+
+import pytest
+
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+from tests.unit.manager.apps.placed_apps import app, hosts, service, volume
+from tests.unit.manager.apps.plan.test_risks import database, mount
+
+
+async def refusal(shop: AppCluster, document: dict[str, Any], **options: Any) -> str:
+    before = shop.memory.revision
+    (risk,) = await shop.unconfirmed_risks(document, confirmed=(), **options)
+    assert (risk.kind, shop.memory.revision) == ("volume-detached", before)
+    return risk.message
+
+
+async def rollback_risks(shop: AppCluster) -> tuple:
+    with pytest.raises(UnconfirmedRisks) as raised:
+        await shop.rollback(confirmed=())
+    return raised.value.risks
+
+
+@simulated
+async def test_constraint_that_rules_out_the_node_of_a_volume_needs_consent(shop) -> None:
+    data = volume("data")
+    await shop.deploy(app(db=service(data, on="w1")))
+    renamed = app(store=service(data, on="m2"))
+    message = await refusal(shop, renamed, remove_orphans=True)
+    assert "service store: volume shop_data is on w1, which its constraints rule out" in message
+    added = app(db=service(data, on="w1"), backup=service(data | {"read_only": True}, on="m2"))
+    assert "service backup: volume shop_data is on w1" in await refusal(shop, added)
+    abandons = {"labels": {"shoal.volumes.abandon": "w1"}}
+    for harmless in (service(data), service(data, on="m2", deploy=abandons)):
+        assert not await shop.risks(app(store=harmless), remove_orphans=True)
+    assert not await shop.risks(app(db=service(data, on="m2")))  # its task waits instead
+    await shop.deploy(renamed, remove_orphans=True, confirmed=("volume-detached",))
+    assert hosts(shop, "store") == {"m2"}
+    assert not await shop.risks(renamed, force_recreate=True)
+
+
+@simulated
+async def test_renamed_service_needs_consent_to_start_empty_beside_its_orphan(shop) -> None:
+    await shop.deploy(database())
+    renamed = database(mount("other"), key="store")
+    assert "without the data in volume shop_data" in await refusal(shop, renamed)
+    assert not await shop.risks(database(mount("other"), key="cache", image="cache"))
+    await shop.deploy(renamed, confirmed=("volume-detached",))
+    assert not await shop.risks(renamed, force_recreate=True)
+
+
+@simulated
+async def test_rollback_from_a_working_release_to_another_volume_needs_consent(shop) -> None:
+    await shop.deploy(database())
+    await shop.deploy(database(mount("other")))
+    (risk,) = await rollback_risks(shop)
+    assert "/data changes from volume shop_other to volume shop_data" in risk.message
+    assert (await shop.rollback(confirmed=("volume-detached",))).succeeded
+
+
+@simulated
+async def test_rollback_that_takes_a_databases_volume_away_needs_consent(shop) -> None:
+    await shop.deploy(project(web="web", db="db"))
+    await shop.deploy(database(mount(target="/var/lib/mysql")))
+    (risk,) = await rollback_risks(shop)
+    assert "no longer mounted" in risk.message
+
+
+@simulated
+async def test_rollback_of_a_failed_volume_change_needs_no_consent(shop) -> None:
+    pausing = {"update_config": {"failure_action": "pause"}}
+    await shop.deploy(database(deploy=pausing))
+    failed = await shop.deploy(database(mount("other"), image="crash", deploy=pausing))
+    assert not failed.succeeded
+    assert (await shop.rollback(confirmed=())).succeeded
+    assert "changes from volume shop_other" in shop.notices
+
+
+@simulated
+async def test_rollback_from_a_working_release_to_another_share_needs_consent(shop) -> None:
+    for export in (":/old", ":/new"):
+        share = {"driver_opts": {"type": "nfs", "o": "addr=nas", "device": export}}
+        await shop.deploy(database() | {"volumes": {"data": share}})
+    (risk,) = await rollback_risks(shop)
+    assert "gets another device" in risk.message
