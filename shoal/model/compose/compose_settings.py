@@ -130,8 +130,8 @@ def deploy_settings(spec: ServiceSpec) -> dict[str, Any]:
             "max_attempts": restart.max_attempts or None,
             "window": _duration(restart.window or None),
         },
-        "update_config": spec.update_config and _update(spec.update_config),
-        "rollback_config": spec.rollback_config and _update(spec.rollback_config),
+        "update_config": spec.update_config and _update(spec.update_config, ""),
+        "rollback_config": spec.rollback_config and _update(spec.rollback_config, "pause"),
     }
 
 
@@ -159,12 +159,13 @@ def _amounts(amounts: Limit | Resources) -> dict[str, Any]:
     return {"cpus": amounts.nano_cpus / 1e9, "memory": memory > 0 and text}
 
 
-def _update(config: UpdateConfig) -> dict[str, Any]:
+def _update(config: UpdateConfig, implied: str) -> dict[str, Any]:
+    """No action is implied for an update: Swarm would pause it, and Shoal roll it back."""
     return {
         "parallelism": config.parallelism != 1 and config.parallelism,
         "delay": _duration(config.delay or None),
         "order": config.order != "stop-first" and config.order,
-        "failure_action": config.failure_action != "pause" and config.failure_action,
+        "failure_action": config.failure_action != implied and config.failure_action,
         "monitor": _duration(config.monitor or None),
         "max_failure_ratio": float(config.max_failure_ratio),
     }

@@ -4,6 +4,7 @@ import pytest
 
 from manager.apps.files.drift import drift_of
 from manager.apps.files.edits import converted, edited_spec
+from shoal.model.compose.compose_text import compose_document
 from shoal.model.defaults import has_default_update_config, update_rule
 from shoal.model.states import UpdateState
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
@@ -28,6 +29,13 @@ async def test_written_pause_stays(shop: AppCluster):
     await shop.deploy(web("web", failure_action="pause"))
     await shop.deploy(web("crash", failure_action="pause"))
     assert shop.service("web").update_status.state is UpdateState.PAUSED
+
+
+@simulated
+async def test_generated_file_names_a_pause(shop: AppCluster):
+    await shop.deploy(web("web", failure_action="pause"))
+    written = compose_document([shop.service("web").spec])["services"]["web"]["deploy"]
+    assert written["update_config"]["failure_action"] == "pause"
 
 
 @simulated
