@@ -3,8 +3,9 @@
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from agent.plugins.declared_shares import WITHOUT_DATA, Share
+from agent.plugins.declared_shares import Share
 from agent.plugins.remote_mounts import RemoteMounts, is_remote_filesystem
+from shoal.common.linux.boot_mounts import WITHOUT_DATA
 from shoal.common.linux.mountinfo import Mount, mount_containing
 from shoal.model.volumes.data_mounts import is_data_path
 

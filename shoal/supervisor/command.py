@@ -18,6 +18,7 @@ from shoal.common.log import set_up_logging
 from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor
+from shoal.supervisor.state_disk import wait_for_state_disk
 
 _START_SECONDS = 60.0
 _MARKDOWN_LINK = re.compile(r"\[([^]]+)\]\([^)]+\)")
@@ -103,6 +104,7 @@ def run(arguments: argparse.Namespace) -> int:
 def _run(flags: dict[str, Any]) -> int:
     config = load_config(flags.pop("config"), flags)
     set_up_logging("host")
+    wait_for_state_disk(Path(config.state))
     try:
         check_release(config)
     except FailedPrecondition as error:
