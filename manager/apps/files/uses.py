@@ -33,12 +33,16 @@ Names = frozenset[str]
 
 
 class ImageKeys(Struct, frozen=True):
-    """What a service's files mean for an update. `is_built` is None without the files."""
+    """What a service's files mean for an update. `is_built` is None without the files.
+
+    `variables` are those in its key `image`.
+    """
 
     is_built: bool | None = None
     pull_policy: str = ""
     has_platform: bool = False
     restarts_with: Names = frozenset()
+    variables: Names = frozenset()
 
 
 class Uses(Struct, frozen=True, kw_only=True):
@@ -217,6 +221,7 @@ def _deploy_keys(deploy: Mapping[str, Any]) -> Names:
 def _image_keys(service: Mapping[str, Any]) -> ImageKeys:
     waits = definitions(service, "depends_on").items()
     return ImageKeys(
+        variables=frozenset(service.get(_TRACE, {}).get("image", ())),
         is_built="build" in service,
         pull_policy=service.get("pull_policy") or "",
         has_platform=bool(service.get("platform")),
@@ -297,5 +302,6 @@ def _with_inputs(uses: Uses, project: DeployedProject) -> Uses:
         in_secrets={key: closed(names) for key, names in uses.in_secrets.items()},
         choosing_secrets=closed(uses.choosing_secrets),
         in_labels=closed(uses.in_labels),
+        image=replace(uses.image, variables=closed(uses.image.variables)),
         concealed=closed(uses.concealed) - closed(uses.names - uses.concealed),
     )

@@ -73,6 +73,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
         ignored_overrides=request.ignored_overrides,
+        overridden=frozenset(request.overridden),
         commit=request.commit,
         confirmed=request.confirmed,
         pull=request.pull,

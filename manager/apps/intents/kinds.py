@@ -95,7 +95,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         resolved_tags: services whose image tag was just resolved to a digest.
         stale_tags: the tags that it does not follow, although no `pull_policy` says so.
         pull: as in `DeployRequest`.
-        ignored_overrides: as in `DeployRequest`.
+        ignored_overrides, overridden: as in `DeployRequest`.
         previous_origin: the project that the app was last deployed from.
         moved_from: the apps with the same Compose files, whose folders the client lacks.
     """
@@ -116,6 +116,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     pull: bool = False
     origin: ProjectOrigin | None = None
     ignored_overrides: tuple[str, ...] = ()
+    overridden: frozenset[str] = frozenset()
     previous_origin: ProjectOrigin | None = None
     moved_from: frozenset[str] = frozenset()
     commit: Commit | None = None

@@ -65,6 +65,8 @@ from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
 from manager.apps.plan.steps import Action
 from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
+from manager.apps.plan.values.lost import lost_value_risks
+from manager.apps.plan.values.overridden import overridden_image_risks
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
@@ -331,6 +333,9 @@ class Pipeline:
             stored = state.settings.stored.variables
             risks += tuple(checkout_risks(target.app.name, *files, stored, plan.services))
             risks += tuple(stopped_job_risks(view, plan))
+        elif target.deploy:  # between commits, only the owner's edits change values
+            risks += tuple(lost_value_risks(state, target, plan.services))
+            risks += tuple(overridden_image_risks(state.finder, target.deploy))
         return replace(
             plan,
             version_changes=(*changes, *plan.version_changes),

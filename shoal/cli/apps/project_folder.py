@@ -78,5 +78,9 @@ class ProjectFolder:
                 f"{first_names(names, _NAMED)}: using the value of `shoal env set`, not that of"
                 " the shell or .env"
             )
-            project = replace(project, warnings=(*project.warnings, warning))
+            project = replace(
+                project,
+                warnings=(*project.warnings, warning),
+                overridden=tuple(name for name in names if self.options.environment.get(name)),
+            )
         return project

@@ -52,6 +52,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         private_files: patterns of files never sent to a build, regardless of `.dockerignore`.
         secret_files: the files of all secrets, also of those that stored ones replace.
         unset: the variables that had neither a value nor a default.
+        overridden: the stored variables for which the shell has another value.
         is_review: binds get no files that Git does not track.
         is_implied: there is no compose file, only a Dockerfile or a static site.
         found_files: the Compose files, relative to `directory`, unless `-f` names them.
@@ -71,6 +72,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     private_files: tuple[str, ...] = ()
     secret_files: tuple[str, ...] = ()
     unset: frozenset[str] = frozenset()
+    overridden: tuple[str, ...] = ()
     is_review: bool = False
     is_implied: bool = False
     found_files: tuple[str, ...] = ()

@@ -9,6 +9,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 from typing_extensions import override
 
 from shoal.cli.compose.discovery import Discovered
@@ -38,10 +39,18 @@ class _Recorder(SpecReader):
         self.env_files: dict[str, dict[str, str]] = {}
         self.templates: dict[str, dict[str, str | None]] = {}
         self.named: set[str] = set()
+        self.unstored: set[str] = set()
 
     @override
     def documents(self, path: Path) -> list[YamlDocument]:
         self.texts[self.name(path)] = _stored_text(self, path)
+        for document in FileReader.documents(self, path):
+            for service in definitions(document.content, "services").values():
+                self.unstored |= _names_in_build(service.get("build"))
+            for secret in definitions(document.content, "secrets").values():
+                self.unstored |= referenced_names(secret.get("content"))
+                if isinstance(variable := secret.get("environment"), str):
+                    self.unstored.add(variable)
         found = super().documents(path)
         for document in found:
             values, configs = repr(document.content), definitions(document.content, "configs")
@@ -70,6 +79,29 @@ class _Recorder(SpecReader):
         bare = (line.strip() for line in lines if "=" not in line)
         self.templates[self.name(path)] = {name: None for name in bare if name.isidentifier()}
         return found
+
+
+def _names_in_build(build: object) -> set[str]:
+    """Return the variables of a `build`. Proxies belong to the machine, not to the release."""
+    args = build.get("args") if isinstance(build, dict) else None
+    names = set(referenced_names(build))
+    if isinstance(args, dict):
+        names.update(str(name) for name, value in args.items() if value is None)
+    elif isinstance(args, list):
+        names.update(filter(_WORD.fullmatch, map(str, args)))
+    return {name for name in names if not name.upper().endswith("_PROXY")}
+
+
+def _unstored(reader: _Recorder, variables: Mapping[str, str]) -> dict[str, bool]:
+    def is_default(name: str, value: str) -> bool:
+        forms = (f"${{{name}:-{value}}}", f"${{{name}-{value}}}")
+        return any(form in text for form in forms for text in reader.texts.values())
+
+    return {
+        name: bool(value)
+        for name in sorted(reader.unstored)
+        if not ((value := variables.get(name)) and is_default(name, value))
+    }
 
 
 def written_project(
@@ -104,6 +136,7 @@ def written_project(
         stand_ins=stand_ins(project.document, project.files, project.directory),
     )
     variables = _project_variables(written, reader.templates, found, stored)
+    variables = replace(variables, unstored=_unstored(reader, found.variables))
     try:
         written.encoded()
         msgspec.json.encode(variables)

@@ -80,6 +80,14 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "The folder of an app with data is gone, and its project becomes a new app.",
         "That app starts with empty volumes, and new data goes there.",
     ),
+    RiskKind.VALUE_LOST: _stops(
+        "A deploy lacks a value that the last one took from the shell, `.env` or another file.",
+        "The service would run with a default, or without a password.",
+    ),
+    RiskKind.IMAGE_OVERRIDDEN: _stops(
+        "A stored variable chooses an image, and the shell has another value for it.",
+        "The deploy would succeed with other code than its caller means.",
+    ),
     RiskKind.VARIABLE_REVEALED: _stops(
         "A service gets a variable that only admins may read.",
         "Deployers can read it from then on.",

@@ -40,6 +40,8 @@ class RiskKind(StrEnum):
     VOLUME_DETACHED = "volume-detached"
     OUTSIDE_VOLUMES = "outside-volumes"
     UNTRACKED_FILES = "untracked-files"
+    VALUE_LOST = "value-lost"
+    IMAGE_OVERRIDDEN = "image-overridden"
     DOMAIN_LOST = "domain-lost"
     LIVE_BEFORE_PROMOTION = "live-before-promotion"
     VARIABLE_REVEALED = "variable-revealed"

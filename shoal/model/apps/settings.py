@@ -53,6 +53,8 @@ class ProjectVariables(SwarmJSON, frozen=True, kw_only=True):
         derived: the entries of `.env` that refer to other variables, uninterpolated, in order.
         env_files: the same for each `env_file`. None stands for a name without a value.
         inputs: the values of the variables that those entries refer to.
+        unstored: whether each variable of a build or secret has a value, which is not stored.
+            One whose value is its default is left out.
         is_complete: set by the manager if the client sends these fields.
     """
 
@@ -60,6 +62,7 @@ class ProjectVariables(SwarmJSON, frozen=True, kw_only=True):
     derived: Mapping[str, str] = field(default_factory=dict)
     env_files: Mapping[str, Mapping[str, str | None]] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
+    unstored: Mapping[str, bool] = field(default_factory=dict)
     # COMPAT(stored 0.2): A project that a client of 0.2 sent has none of these fields.
     is_complete: bool = False
 

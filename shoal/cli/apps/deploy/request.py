@@ -72,6 +72,7 @@ async def deploy_request(
         file_modes=await asyncio.to_thread(local_modes, project.files, project.directory),
         written=project.written,
         variables=project.variables,
+        overridden=project.overridden,
         unbuilt=tuple(name for name, service in services.items() if "build" in service),
         credentials=await credentials_for(images, warn),
         services=tuple(options.services),

@@ -85,6 +85,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
             other that needs consent blocks the deploy, with status 409 if this field is absent.
         binds: the local contents of each bind source in the project folder, by path.
         ignored_overrides: the merged files that Git ignores, and that the user has not named.
+        overridden: the stored variables for which the client's shell has another value.
         commit: the checked-out commit, for the history.
         request_id: chosen by the client. A request with the ID of an earlier one only follows
             that one's rollout, so it is safe to send again after a lost connection.
@@ -117,6 +118,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     confirmed: tuple[str, ...] | None = None
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     ignored_overrides: tuple[str, ...] = ()
+    overridden: tuple[str, ...] = ()
     commit: Commit | None = None
     canary: CanaryOptions = CanaryOptions()
     request_id: str = ""

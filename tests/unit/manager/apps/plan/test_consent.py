@@ -43,6 +43,8 @@ STOPS = {
     RiskKind.MIGRATION_ENDED: True,
     RiskKind.JOB_STOPPED: True,
     RiskKind.OTHER_PROJECT: True,
+    RiskKind.VALUE_LOST: True,
+    RiskKind.IMAGE_OVERRIDDEN: True,
     RiskKind.VARIABLE_REVEALED: True,
     RiskKind.LIVE_BEFORE_PROMOTION: False,
     RiskKind.IMAGE_CHANGED: False,
@@ -63,7 +65,10 @@ class Owner:
         return connect(self._accept)
 
     def write(self, document: dict) -> None:
-        (self._folder / "compose.yaml").write_text(json.dumps(document))
+        self.write_file("compose.yaml", json.dumps(document))
+
+    def write_file(self, name: str, text: str) -> None:
+        (self._folder / name).write_text(text)
 
     async def shoal(self, line: str, typed: str = "") -> Done:
         return await run_shoal(shlex.split(line), typed, self._folder, self._connect)

@@ -1,0 +1,1 @@
+"""Finds the deploys that would run with other values than their owner means."""

@@ -1,0 +1,191 @@
+"""A deploy stops if it would run with other values than its caller means."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
+from shoal.model.apps.risks import RiskKind
+from tests.integration.compose.settings_app import ORIGIN, SettingsApp, with_app
+from tests.unit.manager.apps.plan.test_consent import owner_of
+
+VALUE = "hush-hush"
+SET = {".env": f"KEY={VALUE}\n"}
+OPTIONAL = "env_file: [{path: a.env, required: false}]"
+IN_FILE = {"a.env": f"KEY={VALUE}\nOTHER=1\n"}
+OVERRIDE = {"compose.override.yaml": f"services: {{web: {{environment: {{KEY: {VALUE}}}}}}}"}
+INCLUDED = {"sub/c.yaml": "services: {more: {image: a, environment: {V: '${KEY:-dev}'}}}"}
+
+
+def web(keys: str, rest: str = "", name: str = "web") -> str:
+    return f"services:\n  {name}: {{image: a, {keys}}}\n{rest}"
+
+
+DEFAULT = web("environment: {V: '${KEY:-dev}'}")
+LOSSES = {
+    "default": (DEFAULT, SET, {}),
+    "blank": (DEFAULT, SET, {".env": "KEY=\n"}),
+    "part of a URL": (web("environment: {V: 'db://me:${KEY}@db'}"), SET, {}),
+    "pass-through": (web("environment: [KEY]"), SET, {}),
+    "command": (web("command: 'serve ${KEY:-dev}'"), SET, {}),
+    "config": (web("configs: [c]", "configs: {c: {content: 'k ${KEY:-dev}'}}"), SET, {}),
+    "blank secret": (
+        web("secrets: [s]", "secrets: {s: {environment: KEY}}"),
+        SET,
+        {".env": "KEY="},
+    ),
+    "unset secret": (web("secrets: [s]", "secrets: {s: {content: $KEY}}"), SET, {}),
+    "derived": (
+        web("environment: [URL]"),
+        {".env": f"KEY={VALUE}\nURL=x$KEY"},
+        {".env": "URL=x$KEY"},
+    ),
+    "optional file": (web(OPTIONAL), IN_FILE, {}),
+    "optional .env": (web(OPTIONAL.replace("a.env", ".env")), SET, {}),
+    "empty file": (web("env_file: a.env"), IN_FILE, {"a.env": ""}),
+    "blank line": (web("env_file: a.env"), IN_FILE, {"a.env": "KEY=\nOTHER=1"}),
+    "file of another folder": (web("env_file: a.env"), IN_FILE, {"a.env": "OTHER=1"}),
+    "override": (web("environment: {KEY: dev}"), OVERRIDE, {}),
+    "included": (
+        web("init: true", "include: [sub/c.yaml]"),
+        INCLUDED | {"sub/.env": SET[".env"]},
+        INCLUDED,
+    ),
+    "mistyped": (
+        web("environment: [KEY=$KEY]"),
+        SET,
+        SET | {"compose.yaml": web("environment: [KEY=$KYE]")},
+    ),
+    "renamed service": (DEFAULT, SET, {"compose.yaml": DEFAULT.replace("web", "site")}),
+}
+EDITS = {
+    "other value": (DEFAULT, SET, {".env": "KEY=new"}),
+    "removed entry": (DEFAULT, SET, {"compose.yaml": web("init: true")}),
+    "removed file": (web(OPTIONAL), IN_FILE, {"compose.yaml": web("init: true")}),
+    "same default": (
+        DEFAULT,
+        {".env": "KEY=dev"},
+        {"compose.yaml": DEFAULT.replace("image: a", "image: b")},
+    ),
+    "new variable": (web("init: true"), {}, {"compose.yaml": web("environment: [A, B=$B]")}),
+}
+
+
+@pytest.mark.parametrize("case", LOSSES)
+def test_lost_value_needs_consent_once(case: str) -> None:
+    compose, before, after = LOSSES[case]
+
+    @with_app
+    async def run(app: SettingsApp) -> None:
+        await app.deploy(compose, before, confirmed=())
+        with pytest.raises(UnconfirmedRisks, match="lacks the value of KEY") as stop:
+            await app.deploy(compose, after, confirmed=())
+        assert [risk.kind for risk in stop.value.risks] == [RiskKind.VALUE_LOST]
+        assert VALUE not in str(stop.value)
+        assert not (await app.deploy(compose, before, confirmed=())).changed
+        assert (await app.deploy(compose, after, confirmed=("value-lost",))).changed
+        assert (await app.deploy(compose, after, confirmed=(), force_recreate=True)).succeeded
+
+    run()
+
+
+@pytest.mark.parametrize("case", EDITS)
+def test_ordinary_edit_needs_no_consent(case: str) -> None:
+    compose, before, after = EDITS[case]
+
+    @with_app
+    async def run(app: SettingsApp) -> None:
+        await app.deploy(compose, before, confirmed=())
+        assert (await app.deploy(compose, after, confirmed=())).changed
+
+    run()
+
+
+@with_app
+async def test_line_that_is_deleted_in_the_same_folder_is_an_edit(app: SettingsApp) -> None:
+    for text in (IN_FILE["a.env"], "OTHER=1"):
+        project = await app.load({"compose.yaml": web("env_file: a.env"), "a.env": text})
+        await app.deploy(
+            project, written=replace(project.written, directory="/a"), confirmed=()
+        )
+    assert app.env("web") == {"OTHER": "1"}
+
+
+@with_app
+async def test_stored_value_replaces_the_file_until_it_is_unset(app: SettingsApp) -> None:
+    await app.deploy(DEFAULT, SET)
+    await app.set(KEY=VALUE)
+    assert not (await app.deploy(DEFAULT, confirmed=())).changed
+    await app.unset("KEY", no_deploy=True)
+    await app.deploy(DEFAULT, confirmed=())
+    assert app.env("web") == {"V": "dev"}
+
+
+@with_app
+async def test_value_of_a_failed_release_may_be_taken_back(app: SettingsApp) -> None:
+    compose = (
+        "services: {web: {image: '${IMAGE:-a}',"
+        " deploy: {update_config: {failure_action: pause}}}}"
+    )
+    await app.deploy(compose)
+    assert not (await app.deploy(compose, shell={"IMAGE": "crash"})).succeeded
+    assert (await app.deploy(compose, confirmed=())).succeeded
+
+
+@with_app
+async def test_stored_tag_stops_a_deploy_whose_shell_has_another(app: SettingsApp) -> None:
+    compose = "services: {web: {image: 'a:${TAG:-0}', environment: [KEY]}}"
+
+    async def deploy(files: dict, **shell: str) -> None:
+        project = await app.load({"compose.yaml": compose, **files}, shell)
+        await app.deploy(project, overridden=project.overridden, confirmed=())
+
+    await deploy({}, TAG="1")
+    await app.set(TAG="1", KEY=VALUE)
+    await deploy({}, TAG="1", KEY="of a developer")
+    await deploy({".env": "TAG=latest"})
+    with pytest.raises(UnconfirmedRisks, match="shoal env unset TAG --no-deploy"):
+        await deploy({}, TAG="2")
+    await app.unset("TAG", no_deploy=True)
+    await deploy({}, TAG="2")
+    assert app.cluster.images() == {"web": "a:2"}
+
+
+@with_app
+async def test_output_of_a_deploy_has_no_value(app: SettingsApp) -> None:
+    keys = {"environment": ["KEY", "URL=db://me:${KEY}@db"], "command": "serve ${KEY:-dev}"}
+    async with owner_of(app.cluster) as owner:
+        owner.write({"services": {"web": {"image": "a", **keys}}})
+        for number, flags in enumerate(("", "--dry-run", "--dry-run --json", "--json")):
+            owner.write_file(".env", f"KEY={VALUE}-{number}")
+            changed = await owner.shoal(f"deploy {flags}")
+            owner.write_file(".env", "")
+            lost = await owner.shoal(f"deploy {flags}")
+            assert (changed.status, lost.status) == (0, int("--dry-run" not in flags))
+            assert "lacks the value of KEY" in lost.output
+            assert VALUE not in changed.output + lost.output
+
+
+@pytest.mark.parametrize(
+    ("args", "name", "stops"),
+    [
+        ("[KEY]", "KEY", True),
+        ("{KEY: }", "KEY", True),
+        ("{A: '${KEY:-dev}'}", "KEY", True),
+        (f"{{A: '${{KEY:-{VALUE}}}'}}", "KEY", False),
+        ("[https_proxy]", "https_proxy", False),
+    ],
+)
+def test_lost_build_argument_needs_consent_before_the_build(args, name, stops) -> None:
+    compose = web(f"build: {{args: {args}}}")
+
+    @with_app
+    async def run(app: SettingsApp) -> None:
+        await app.deploy(compose, shell={name: VALUE}, images={"web": "a"})
+        project = await app.load({"compose.yaml": compose})
+        options = {"origin": ORIGIN, "written": project.written, "variables": project.variables}
+        risks = await app.cluster.risks(project.document, unbuilt=("web",), **options)
+        assert ["lacks the value of KEY" in risk for risk in risks] == [True] * stops
+        await app.deploy(compose, images={"web": "a"}, confirmed=("value-lost",))
+        assert not await app.cluster.risks(project.document, unbuilt=("web",), **options)
+
+    run()
