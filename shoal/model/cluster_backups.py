@@ -47,11 +47,13 @@ class ScheduleRequest(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         delete_backups: consent to a retention that deletes more backups than the last one.
+        accept: as in `ScheduleChange`.
     """
 
     spec: ScheduleSpec
     credentials: Credentials
     delete_backups: bool = False
+    accept: tuple[str, ...] = ()
 
 
 class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.api.backups.consent import losses_under_old_leader, refuse
+from manager.api.backups.consent import losses_under_old_leader, refuse, refuse_passphrase
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import take_over
 from manager.backup.cluster.status import backup_status, begun_backup
@@ -71,7 +71,9 @@ class BackupHandlers:
         request = await call.body(ScheduleRequest)
         changes = await self._changes(call)
         schedule.check_request(self._memory, request, self._now())
-        change = ScheduleChange(delete_backups=request.delete_backups)
+        change = ScheduleChange(delete_backups=request.delete_backups, accept=request.accept)
+        # COMPAT(peer 0.7): Its leader would take another passphrase without consent.
+        refuse_passphrase(changes.risk_of(request), change)
         refuse(self._losses_under_old_leader(changes, request, change))
         needs_storage = (
             self._memory.all_keyed(VolumeSchedule)
@@ -82,6 +84,7 @@ class BackupHandlers:
         if needs_storage and (relayed := await self._relay(call, request)) is not None:
             return relayed
         async with self._changing:
+            refuse_passphrase(changes.risk_of(request), change)
             refuse(await changes.losses_of(request, change))
             await changes.set(request)
         return await self.status(call)
@@ -91,6 +94,8 @@ class BackupHandlers:
         change = await call.body(ScheduleChange)
         changes = await self._changes(call)
         request = changes.request_for(change)
+        # COMPAT(peer 0.7): Its leader would take another passphrase without consent.
+        refuse_passphrase(changes.risk_of(request), change)
         losses = self._losses_under_old_leader(changes, request, change)
         if losses and change.dry_run:
             return self._changed(call, changes.risk_of(request), losses=losses)
@@ -102,6 +107,7 @@ class BackupHandlers:
         async with self._changing:
             request = changes.request_for(change)
             risk, notes = changes.risk_of(request), list[str]()
+            refuse_passphrase(risk, change)
             losses = await changes.losses_of(request, change)
             if change.dry_run:
                 return self._changed(call, risk, losses=losses)

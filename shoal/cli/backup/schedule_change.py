@@ -12,7 +12,8 @@ from shoal.cli.backup.volume_schedule import cluster_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
 from shoal.cli.client.waiting import reminding
-from shoal.cli.confirmation import confirm, confirm_deletion, has_terminal
+from shoal.cli.confirmation import confirm_deletion, has_terminal
+from shoal.cli.consent import ask_for_consent, consent_of
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import (
     BACKUP_REVOKE_PASSPHRASES,
@@ -26,7 +27,7 @@ from shoal.model.api.schedule_changes import (
     ScheduleChange,
     VolumeChange,
 )
-from shoal.model.backups.passphrases import REVOKE_FLAG
+from shoal.model.backups.passphrases import REVOKE_FLAG, passphrase_risk
 from shoal.model.backups.verification import DEFAULT_LIMIT
 from shoal.model.cluster_backups import BackupStatus, Credentials
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
@@ -52,8 +53,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     either.add_argument(
         REVOKE_FLAG,
         action="store_true",
-        help="revoke the passphrases that were replaced without confirmation; needs the present"
-        " one",
+        help="revoke the replaced passphrases that are still valid; needs the present one",
     )
 
 
@@ -88,7 +88,7 @@ async def _find_need(client: Client, arguments: argparse.Namespace) -> int:
 async def confirmed_change(
     client: Client, arguments: argparse.Namespace, retention: RetentionChange | None = None
 ) -> ScheduleChange:
-    """Return the change that the arguments ask for. On a terminal, ask before a risky one.
+    """Return the change that the arguments ask for. Raise if a risky one gets no consent.
 
     `retention` is that of the volumes which the command selects.
     """
@@ -114,9 +114,13 @@ async def confirmed_change(
     planned = await _plan(client, change)
     if await _confirm_losses(client, change, planned):
         change = replace(change, delete_backups=True)
-    if planned.risk and not change.confirmed and has_terminal():
-        await confirm([f"warning: {planned.risk}"], "Change the passphrase?")
-        change = replace(change, confirmed=True)
+    if planned.risk and not change.confirmed:
+        risk, consent = passphrase_risk(planned.risk), consent_of(arguments)
+        if consent.covers(risk):  # it may still be a typing error, so the old one stays valid
+            change = replace(change, accept=(risk.kind,))
+        else:
+            await ask_for_consent([risk], consent)
+            change = replace(change, confirmed=True)
     # A new destination must not meet the old retention. Else the selection stores the new one.
     return change if destination is not None else replace(change, retention=None)
 
@@ -174,7 +178,7 @@ async def _losses_with_old_manager(
 async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
     changed = await _send(client, change)
     if changed.risk and not change.confirmed:
-        print("warning: the passphrase has changed without confirmation.", file=sys.stderr)
+        print("warning: the passphrase has changed, and the old one is kept.", file=sys.stderr)
     for note in changed.notes:
         print(printable(f"{note}."), file=sys.stderr)
     return changed.status

@@ -14,7 +14,8 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import add_yes_argument, has_terminal, is_wanted
+from shoal.cli.confirmation import has_terminal, is_wanted
+from shoal.cli.consent import add_consent_arguments
 from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUPS_OFF,
     VOLUME_BACKUPS_SELECT,
@@ -49,7 +50,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         " (default: as before, or hourly=24,daily=7,weekly=4,monthly=6); older ones are"
         " deleted",
     )
-    add_yes_argument(parser)
+    add_consent_arguments(parser)
 
 
 def parse_retention(text: str) -> dict[str, int]:

@@ -44,6 +44,8 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
         credentials: without S3 keys, those of the schedule stay if its place does.
         verify_limit: the bytes that checks read from each repository per day.
         confirmed: another passphrase is meant, so the earlier ones are revoked.
+        accept: the kinds of risky changes that have consent. With `backup-passphrase`,
+            another passphrase is set, and the earlier ones stay valid.
         retention: that of volumes. If none are backed up yet, it is only checked.
         no_volumes: stop backing up volumes.
         delete_backups: consent to a retention that deletes more backups than the last one.
@@ -54,6 +56,7 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
     destination: Destination | None = None
     credentials: Credentials = Credentials()
     confirmed: bool = False
+    accept: tuple[str, ...] = ()
     dry_run: bool = False
     verify_limit: int | None = None
     retention: RetentionChange | None = None

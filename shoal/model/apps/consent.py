@@ -76,6 +76,14 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "An app with data was last deployed from another repository or directory.",
         "Another project would take over its volumes.",
     ),
+    RiskKind.OTHER_CLUSTER: _stops(
+        "A folder goes to another cluster than last time, and no flag names that cluster.",
+        "A test could replace production, or production's values reach a test cluster.",
+    ),
+    RiskKind.BACKUP_PASSPHRASE: _stops(
+        "The backup schedule gets another passphrase, without `--update-passphrase`.",
+        "A typing error would show only when the cluster is lost.",
+    ),
     RiskKind.APP_RENAMED: _stops(
         "The folder of an app with data is gone, and its project becomes a new app.",
         "That app starts with empty volumes, and new data goes there.",

@@ -46,6 +46,8 @@ class RiskKind(StrEnum):
     LIVE_BEFORE_PROMOTION = "live-before-promotion"
     VARIABLE_REVEALED = "variable-revealed"
     JOB_STOPPED = "job-stopped"
+    OTHER_CLUSTER = "other-cluster"
+    BACKUP_PASSPHRASE = "backup-passphrase"  # noqa: S105 - the kind's name
     DRAIN = "drain"
     MIGRATION_ENDED = "migration-ended"
 

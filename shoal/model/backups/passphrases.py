@@ -4,11 +4,21 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.cluster_backups import Destination
 from shoal.model.objects import KeyedObject
 
 REVOKE_FLAG = "--drop-old-passphrases"
 REVOKE_COMMAND = f"shoal backup schedule {REVOKE_FLAG}"
+
+
+def passphrase_risk(effect: str) -> RiskyChange:
+    """Return the risk of another passphrase. `effect` is the `risk` of a `ChangedSchedule`."""
+    message = (
+        f"{effect}. To keep the passphrase, give the present one. To replace it, add"
+        " --update-passphrase"
+    )
+    return RiskyChange(kind=RiskKind.BACKUP_PASSPHRASE, service="", message=message)
 
 
 class OldPassphrase(Struct, frozen=True, kw_only=True):

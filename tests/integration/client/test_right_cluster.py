@@ -1,11 +1,12 @@
 """Which cluster a command goes to, how it says so, and what the laptop learns there."""
 
 import os
+from contextlib import nullcontext
 
 import pytest
 
+from shoal.cli import consent
 from shoal.cli.__main__ import VERBS, build_parser, main
-from shoal.cli.apps.deploy import last_cluster
 from shoal.cli.apps.deploy.last_cluster import check_cluster
 from shoal.cli.backup.after_restore import conclude_restore
 from shoal.cli.client.command import connect_as_asked
@@ -212,17 +213,17 @@ def deploy(tmp_path, monkeypatch):
     """Return a function that deploys a folder on a terminal, and returns the questions."""
     folder = tmp_path / "shop"
     folder.mkdir()
-    monkeypatch.setattr(last_cluster, "has_terminal", lambda: True)
+    monkeypatch.setattr(consent, "has_terminal", lambda: True)
 
     async def run(flags="", *, agrees=True):
         asked = []
 
-        async def confirm(lines):
+        async def confirm(lines, **_):
             asked.extend(lines)
             if not agrees:
                 raise FailedPrecondition("cancelled")
 
-        monkeypatch.setattr(last_cluster, "confirm", confirm)
+        monkeypatch.setattr(consent, "confirm", confirm)
         arguments = parsed(f"deploy {flags}")
         async with connect_as_asked(arguments) as client:
             visit = await check_cluster(client, folder, arguments)
@@ -241,13 +242,37 @@ async def test_folder_that_went_elsewhere_is_confirmed_before_the_default_gets_i
     assert not await deploy()
 
 
-async def test_folder_for_two_named_clusters_is_confirmed_once(two, deploy):
-    asked = [bool(await deploy(f"--cluster {name}")) for name in ("staging", "prod") * 2]
+async def test_cluster_from_the_environment_is_confirmed_once(two, deploy, monkeypatch):
+    asked = []
+    for name in ("staging", "prod") * 2:
+        monkeypatch.setenv("SHOAL_CLUSTER", name)
+        asked.append(bool(await deploy()))
     assert asked == [False, True, False, False]
 
 
-@pytest.mark.parametrize("flags", ["-H ssh://m1", "--yes"])
-async def test_explicit_host_or_yes_gets_a_warning_and_no_question(two, deploy, capsys, flags):
+async def test_script_stops_before_the_default_cluster_gets_the_folder(
+    two, deploy, monkeypatch
+):
+    monkeypatch.setattr(consent, "has_terminal", lambda: False)
+    monkeypatch.setattr(consent, "controlling_terminal", nullcontext)
+    await deploy("--cluster staging")
+    for flags in ("", "--accept other-project"):
+        with pytest.raises(FailedPrecondition, match=r"(?s)--cluster staging.*other-cluster"):
+            await deploy(flags)
+    await deploy("--accept other-cluster")
+    await deploy()
+
+
+async def test_name_that_now_means_another_cluster_is_confirmed(hosts, two, deploy):
+    await deploy("--cluster prod")
+    with edit_clusters() as file:
+        file.named("prod").name = "old"
+    hosts.start(FakeCluster("N", {"n1": ("manager", "192.0.2.7")}), "prod")
+    assert "another one of that name" in await deploy("--cluster prod")
+
+
+@pytest.mark.parametrize("flags", ["-H ssh://m1", "--cluster prod", "--yes", "--dry-run"])
+async def test_flag_gets_a_warning_and_no_question(two, deploy, capsys, flags):
     await deploy("--cluster staging")
     assert not await deploy(flags)
     assert "warning: this folder was last deployed to" in capsys.readouterr().err

@@ -124,7 +124,9 @@ async def deploy_folder(
 ) -> int:
     """Load the folder's project and deploy it. Return the command's exit status."""
     options = convert(arguments, DeployOptions, from_attributes=True)
-    visit = await check_cluster(client, folder.directory, arguments)
+    own_app = folder.name if arguments.review is None else ""
+    async with _noting_load_failure(client, own_app, options):
+        visit = await check_cluster(client, folder.directory, arguments)
     if arguments.review is not None:
         review = await ReviewDeploy.begin(client, folder, _review_request(arguments))
         return await _deploy_review_app(caller, review, client, options, visit)

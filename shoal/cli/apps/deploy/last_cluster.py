@@ -1,6 +1,7 @@
-"""Remembers the clusters to which each project folder went, and warns before it goes elsewhere.
+"""Remembers the clusters to which each project folder went, and asks before it goes elsewhere.
 
-The record is beside the saved clusters, never in the folder.
+The record is beside the saved clusters, never in the folder. No manager knows of it, so this is
+the one risky change that the client finds.
 """
 
 import argparse
@@ -15,8 +16,9 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import TokenEndpoint, UnixEndpoint
 from shoal.cli.client.saved_clusters import SavedCluster, clusters_file, locked
 from shoal.cli.client.selection import named_cluster, readable_clusters, select, state_if_told
-from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.consent import ask_for_consent, consent_of
 from shoal.common.linux.synced_files import replace_file
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.errors import FailedPrecondition
 
 _MAX_FOLDERS = 1000
@@ -61,8 +63,8 @@ async def check_cluster(
 ) -> Visit:
     """Treat a deploy as a risky change if the folder last went to another cluster.
 
-    A cluster that the user names is only questioned the first time. With an explicit host there
-    is no question at all, since scripts on a terminal would stop at it.
+    A cluster from the environment is only questioned the first time. A flag plainly asks for
+    its cluster, unless its name has meant another one before.
     """
     folder = _folder_key(directory)
     target, saved = select(arguments), readable_clusters()
@@ -88,17 +90,28 @@ async def check_cluster(
     if earlier and saved.clusters and all(old.key != key for old in expected):
         old = destination(earlier[-1].key, earlier[-1].name)
         is_old_saved = saved.reaching(old.key) is not None
-        warning = _warning(old, new, is_old_saved=is_old_saved)
-        if is_saved and has_terminal() and not (arguments.yes or arguments.dry_run):
-            await confirm([warning])
+        flags = vars(arguments)
+        is_reused = any(one.name == new.name for one in earlier)
+        is_named = "cluster_flag" in flags and not is_reused
+        risk = RiskyChange(
+            kind=RiskKind.OTHER_CLUSTER,
+            service="",
+            message=_message(old, new, is_old_saved=is_old_saved),
+            only_tells=bool(
+                is_named or flags.get("docker_host") or flags.get("docker_context")
+            ),
+        )
+        consent = consent_of(arguments)
+        if arguments.dry_run or consent.covers(risk):
+            say(risk.warning)
         else:
-            say(warning)
+            await ask_for_consent([risk], consent)
     return Visit(folder, new, is_saved)
 
 
-def _warning(old: Destination, new: Destination, *, is_old_saved: bool) -> str:
+def _message(old: Destination, new: Destination, *, is_old_saved: bool) -> str:
     text = (
-        f"warning: this folder was last deployed to the cluster {old.name}, and now goes to"
+        f"this folder was last deployed to the cluster {old.name}, and now goes to"
         f" {'another one of that name' if old.name == new.name else new.name}"
     )
     if old.key.partition("/")[0] == new.key.partition("/")[0]:

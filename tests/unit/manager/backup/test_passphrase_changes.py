@@ -3,7 +3,7 @@
 import argparse
 import asyncio
 import io
-from contextlib import asynccontextmanager, redirect_stderr
+from contextlib import asynccontextmanager, nullcontext, redirect_stderr
 from unittest.mock import AsyncMock, patch
 
 import msgspec
@@ -13,6 +13,7 @@ from manager.api.backups.cluster import BackupHandlers
 from manager.backup.storage.passphrases import MOST_KEPT
 from manager.backup.volumes.status import schedule_of
 from manager.backup.volumes.storages import Storages
+from shoal.cli import consent
 from shoal.cli.backup import command, schedule_change
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.backups.image_backups import ImageBackup
@@ -29,6 +30,7 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Un
 from tests.unit.manager.backup.backed_up_apps import DESTINATION, app_with, simulated
 
 PROBLEM = "backup/passphrase"
+ACCEPT = "--accept=backup-passphrase"
 
 
 class Cluster:
@@ -75,7 +77,12 @@ class Cluster:
         arguments = parser.parse_args(["schedule", *words])
         arguments.passphrase = passphrase
         with (
-            patch.multiple(schedule_change, has_terminal=lambda: bool(answer), confirm=answer),
+            patch.multiple(
+                consent,
+                has_terminal=lambda: bool(answer),
+                confirm=answer,
+                controlling_terminal=nullcontext,
+            ),
             redirect_stderr(io.StringIO()) as said,
         ):
             change = await schedule_change.confirmed_change(self, arguments)
@@ -137,11 +144,24 @@ async def test_s3_keys_stay_at_their_place_and_go_to_no_other(apps) -> None:
 
 
 @simulated
-async def test_unconfirmed_passphrase_leaves_the_old_one_until_it_is_revoked(apps) -> None:
+async def test_other_passphrase_changes_nothing_without_consent(apps) -> None:
     cluster = await scheduled(apps)
-    said = await cluster.schedule("@daily", "--to=/backups", passphrase="typo")
+    before = cluster.stored
+    for place in ("/backups", "/new"):
+        with pytest.raises(FailedPrecondition, match="--accept backup-passphrase"):
+            await cluster.schedule("@daily", f"--to={place}", passphrase="typo")
+    with pytest.raises(FailedPrecondition, match="add --update-passphrase") as refusal:
+        await cluster.change(credentials=Credentials(passphrase="typo"), accept=("other",))
+    assert "typo" not in str(refusal.value)
+    assert (cluster.keys, cluster.stored) == ({"secret"}, before)
+
+
+@simulated
+async def test_accepted_passphrase_leaves_the_old_one_until_it_is_revoked(apps) -> None:
+    cluster = await scheduled(apps)
+    said = await cluster.schedule("@daily", "--to=/backups", ACCEPT, passphrase="typo")
     assert cluster.keys == {"secret", "typo"}
-    assert "without confirmation" in said
+    assert "the old one is kept" in said
     assert "still opens the cluster's backup files" in apps.problems()[PROBLEM].reason
     assert REVOKE_COMMAND in said
     assert b"secret" not in msgspec.msgpack.encode(list(apps.memory.all_keyed(OldPassphrases)))
@@ -153,10 +173,13 @@ async def test_unconfirmed_passphrase_leaves_the_old_one_until_it_is_revoked(app
 
 
 @simulated
-async def test_mistake_of_an_old_client_is_undone_with_the_right_passphrase(apps) -> None:
+async def test_accepted_mistake_is_undone_with_the_right_passphrase(apps) -> None:
     cluster = await scheduled(apps)
     spec = ScheduleSpec(cron="@daily", destination=DESTINATION, keep=3)
     request = ScheduleRequest(spec=spec, credentials=Credentials(passphrase="typo"))
+    with pytest.raises(FailedPrecondition, match="needs consent"):
+        await apps.call(cluster.handlers.set_schedule, request)
+    request = msgspec.structs.replace(request, accept=("backup-passphrase",))
     await apps.call(cluster.handlers.set_schedule, request)
     assert (cluster.keys, PROBLEM in apps.problems()) == ({"secret", "typo"}, True)
     await cluster.schedule("--update-passphrase", passphrase="secret")
@@ -186,7 +209,7 @@ async def test_failed_revocation_stays_a_problem(apps) -> None:
 @simulated
 async def test_unrevoked_passphrase_outlasts_turning_the_schedule_off(apps) -> None:
     cluster = await scheduled(apps)
-    await cluster.schedule("--to=/backups", passphrase="new")
+    await cluster.schedule("--to=/backups", ACCEPT, passphrase="new")
     with redirect_stderr(io.StringIO()) as said:
         await schedule_change.turn_off(cluster)
     assert "not revoked" in said.getvalue()
@@ -202,8 +225,8 @@ async def test_other_passphrase_after_turning_off_is_a_risky_change(apps) -> Non
     cluster = await scheduled(apps)
     for _ in range(2):
         await schedule_change.turn_off(cluster)
-    said = await cluster.schedule("@daily", "--to=/backups", passphrase="typo")
-    assert "without confirmation" in said
+    said = await cluster.schedule("@daily", "--to=/backups", ACCEPT, passphrase="typo")
+    assert "the old one is kept" in said
     assert (cluster.keys, PROBLEM in apps.problems()) == ({"secret", "typo"}, True)
     await cluster.schedule("--update-passphrase", passphrase="secret")
     await schedule_change.turn_off(cluster)
@@ -214,7 +237,9 @@ async def test_other_passphrase_after_turning_off_is_a_risky_change(apps) -> Non
 @simulated
 async def test_other_place_keeps_its_passphrase(apps) -> None:
     cluster = await scheduled(apps)
-    assert "that it made in /backups" in await cluster.schedule("--to=/new", passphrase="new")
+    assert "that it made in /backups" in await cluster.schedule(
+        "--to=/new", ACCEPT, passphrase="new"
+    )
     assert "/backups keep their old passphrase" in (await cluster.revoke("new")).notes[0]
     assert cluster.keys == {"secret"}
 
@@ -223,7 +248,7 @@ async def test_other_place_keeps_its_passphrase(apps) -> None:
 async def test_many_changes_keep_the_first_and_the_latest_passphrases(apps) -> None:
     cluster = await scheduled(apps)
     for number in range(12):
-        await cluster.schedule("--to=/backups", passphrase=str(number))
+        await cluster.schedule("--to=/backups", "--yes", passphrase=str(number))
         await asyncio.sleep(1)
     assert cluster.keys == {"secret", *map(str, range(12 - MOST_KEPT, 12))}
 
@@ -233,5 +258,5 @@ async def test_new_passphrase_opens_the_images_of_a_schedule_without_volumes(app
     cluster = Cluster(apps)
     await cluster.schedule("@daily", "--to=/backups", passphrase="secret")
     await apps.manager.write(Create(ImageBackup(id=ImageBackup.id_for(SCHEDULED))))
-    await cluster.schedule("@daily", "--to=/backups", passphrase="new")
+    await cluster.schedule("@daily", "--to=/backups", ACCEPT, passphrase="new")
     assert cluster.keys == {"secret", "new"}

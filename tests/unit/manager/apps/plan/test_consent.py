@@ -43,6 +43,8 @@ STOPS = {
     RiskKind.MIGRATION_ENDED: True,
     RiskKind.JOB_STOPPED: True,
     RiskKind.OTHER_PROJECT: True,
+    RiskKind.OTHER_CLUSTER: True,
+    RiskKind.BACKUP_PASSPHRASE: True,
     RiskKind.VALUE_LOST: True,
     RiskKind.IMAGE_OVERRIDDEN: True,
     RiskKind.VARIABLE_REVEALED: True,

@@ -54,6 +54,7 @@ export interface ScheduleChange {
   Destination: Destination | null;
   Credentials: Credentials;
   Confirmed: boolean;
+  Accept: string[];
   DryRun: boolean;
   VerifyLimit: number | null;
   Retention: RetentionChange | null;

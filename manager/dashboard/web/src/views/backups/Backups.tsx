@@ -69,9 +69,11 @@ export default function Backups() {
 const changeSchedule = (change: Partial<ScheduleChange>) =>
   post<ChangedSchedule>(`${SCHEDULE}/change`, change);
 
+const planOf = (change: Partial<ScheduleChange>) => changeSchedule({ ...change, DryRun: true });
+
 /** Returns whether a change deletes more backups than before. Fails unless the user agrees to that. */
-async function confirmLosses(change: Partial<ScheduleChange>): Promise<boolean> {
-  const losses = (await changeSchedule({ ...change, DryRun: true })).Losses ?? [];
+function confirmLosses(plan: ChangedSchedule): boolean {
+  const losses = plan.Losses ?? [];
   const lines = ["This deletes for good:", ...losses.map((loss) => `- ${loss}`), "Delete them?"];
   if (losses.length && !confirm(lines.join("\n"))) throw new Error("Cancelled. Nothing was changed.");
   return losses.length > 0;
@@ -92,7 +94,7 @@ async function selectVolumes(fields: FormData): Promise<unknown> {
     Apps,
     SameApps: !Apps,
     Retention,
-    DeleteBackups: await confirmLosses({ Retention }),
+    DeleteBackups: confirmLosses(await planOf({ Retention })),
   } satisfies Partial<VolumeChange>);
 }
 
@@ -122,8 +124,11 @@ function Schedule({ status, selection, reload }: ScheduleProps) {
   const save = async (fields: FormData) => {
     if (fields.get("Passphrase") !== fields.get("Again")) throw new Error("The two passphrases differ.");
     const change = scheduleChangeOf(fields);
-    const DeleteBackups = await confirmLosses(change);
-    await changeSchedule({ ...change, DeleteBackups });
+    const plan = await planOf(change);
+    const DeleteBackups = confirmLosses(plan);
+    if (plan.Risk && !confirm(`${sentence(plan.Risk)}\nChange the passphrase?`))
+      throw new Error("Cancelled. Nothing was changed.");
+    await changeSchedule({ ...change, DeleteBackups, Confirmed: Boolean(plan.Risk) });
     if (fields.has("Volumes"))
       await call("PUT", VOLUMES, { DeleteBackups }).catch((error) => {
         throw new Error(`The schedule was saved, but it covers no volumes: ${messageOf(error)}`);
