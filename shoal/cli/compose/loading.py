@@ -1,5 +1,6 @@
 """Loads a project: finds and merges its files, and resolves local paths and variables."""
 
+from collections.abc import Iterator
 from typing import Any
 
 from msgspec.structs import replace
@@ -63,6 +64,16 @@ def _with_written(
     return replace(project, written=written, variables=variables)
 
 
+def _unset_warnings(reader: FileReader) -> Iterator[str]:
+    for file, name in reader.cut_values:
+        yield (
+            f"{file}: the value of {name} has a $ that names a variable without a value, so"
+            " that part is left out. To keep the $, put the value in single quotes"
+        )
+    for name in sorted(reader.interpolator.unset.difference(*reader.cut_values.values())):
+        yield f"the variable {name} is not set: using an empty string"
+
+
 def _resolve(
     merged: dict[str, Any], found: Discovered, options: ProjectOptions, reader: FileReader
 ) -> Project:
@@ -91,16 +102,12 @@ def _resolve(
         for secret in service.get("build", {}).get("secrets", ())
     }
     reader.warnings += map(Notice, symlink_warnings(document, found.directory))
-    unset = [
-        f"the variable {name} is not set: using an empty string"
-        for name in sorted(reader.interpolator.unset)
-    ]
     return Project(
         name=found.name,
         directory=found.directory,
         document=document,
         files=files_for_manager(document, found.directory, options.how_to_set),
-        warnings=tuple(dict.fromkeys((*map(str, reader.warnings), *unset))),
+        warnings=tuple(dict.fromkeys((*map(str, reader.warnings), *_unset_warnings(reader)))),
         environment=found.variables,
         secret_files=tuple(
             s["file"] for s in merged.get("secrets", {}).values() if "file" in s

@@ -5,10 +5,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Protocol
 
-from shoal.common.compose.dotenv import parse_dotenv, parse_raw
+from shoal.common.compose.dotenv import dotenv_templates, parse_dotenv, parse_raw
 from shoal.common.compose.source_lines import SourceLines
 from shoal.model.apps.warnings import Notice
-from shoal.model.compose.interpolation import Interpolator
+from shoal.model.compose.interpolation import Interpolator, unbraced_names
 from shoal.model.compose.key_paths import KeyPath, WrongValue, format_path
 from shoal.model.compose.yaml_documents import YamlDocument, parse_documents
 from shoal.model.errors import InvalidArgument
@@ -27,13 +27,18 @@ class Files(Protocol):
 
 
 class FileReader:
-    """Reads and caches a project's files; messages name them relative to `directory`."""
+    """Reads and caches a project's files; messages name them relative to `directory`.
+
+    `cut_values` has, by env file and entry, the words after a `$` that name no variable. They
+    are probably parts of a password, so no message may repeat them.
+    """
 
     def __init__(self, directory: Path, files: Files) -> None:
         self.files = files
         self.interpolator = Interpolator()
         self.warnings: list[Notice] = []
         self.sources = SourceLines()
+        self.cut_values: dict[tuple[str, str], set[str]] = {}
         self._directory = directory
         self._documents: dict[Path, list[YamlDocument]] = {}
 
@@ -71,9 +76,13 @@ class FileReader:
         self, path: Path, variables: Mapping[str, str], earlier: Mapping[str, str]
     ) -> dict[str, str]:
         """Read a file with `parse_dotenv`."""
-        return parse_dotenv(
-            self.text(path), self.name(path), self.interpolator, variables, earlier
-        )
+        text, file = self.text(path), self.name(path)
+        found = parse_dotenv(text, file, self.interpolator, variables, earlier)
+        if unset := self.interpolator.unset:
+            for name, template in dotenv_templates(text, file).items():
+                if words := unset & unbraced_names(template or ""):
+                    self.cut_values[file, name] = words
+        return found
 
     def raw_variables(self, path: Path, variables: Mapping[str, str]) -> dict[str, str]:
         """Read a file with `parse_raw`."""

@@ -189,3 +189,12 @@ def test_lost_build_argument_needs_consent_before_the_build(args, name, stops) -
         assert not await app.cluster.risks(project.document, unbuilt=("web",), **options)
 
     run()
+
+
+@with_app
+async def test_warning_does_not_repeat_the_rest_of_a_password(app: SettingsApp) -> None:
+    files = {".env": "KEY=pa$hushed\nURL=${HOST}", "a.env": 'OTHER="x$hush2"'}
+    await app.deploy(web("env_file: a.env, environment: [KEY, URL]"), files)
+    assert "hush" not in app.notices
+    for part in (".env: the value of KEY", "a.env: the value of OTHER", "HOST is not set"):
+        assert part in app.notices
