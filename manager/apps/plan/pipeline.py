@@ -82,7 +82,7 @@ from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.missing_sidecars import missing_sidecars
 from manager.state.member_groups import specs_after
 from manager.state.source_grants import granted_paths
-from manager.state.view import View, is_stopped
+from manager.state.view import View, is_review_app, is_stopped
 from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
 from manager.volumes.replication.notices import app_notices
@@ -333,7 +333,8 @@ class Pipeline:
             stored = state.settings.stored.variables
             risks += tuple(checkout_risks(target.app.name, *files, stored, plan.services))
             risks += tuple(stopped_job_risks(view, plan))
-        elif target.deploy:  # between commits, only the owner's edits change values
+        elif target.deploy and not is_review_app(view, target.app.name):
+            # Git and review apps have only tracked files, so a missing value is an edit.
             risks += tuple(lost_value_risks(state, target, plan.services))
             risks += tuple(overridden_image_risks(state.finder, target.deploy))
         return replace(

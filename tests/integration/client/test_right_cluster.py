@@ -268,7 +268,7 @@ async def test_name_that_now_means_another_cluster_is_confirmed(hosts, two, depl
     with edit_clusters() as file:
         file.named("prod").name = "old"
     hosts.start(FakeCluster("N", {"n1": ("manager", "192.0.2.7")}), "prod")
-    assert "another one of that name" in await deploy("--cluster prod")
+    assert "now goes to prod" in await deploy("--cluster prod")
 
 
 @pytest.mark.parametrize("flags", ["-H ssh://m1", "--cluster prod", "--yes", "--dry-run"])
