@@ -152,7 +152,7 @@ def test_token_has_the_rights_of_exec_and_is_audited(cluster, laptop, tmp_path):
         assert reason in user.refusal("cp", f"{APP}/web:/data", ".")
     finally:
         laptop.run("token", "rm", f"{APP}-ci")
-        laptop.json("deploy")
+        laptop.json("deploy", PRIVILEGED="false")
 
 
 @pytest.mark.release
