@@ -18,7 +18,10 @@ from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.settings import ProjectVariables, label_notice
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.wording import first_names
 from shoal.model.spec.service import ServiceSpec
+
+_NAMED = 10
 
 
 async def with_stored_values(
@@ -46,12 +49,24 @@ async def stored_value_notices(
 ) -> list[str]:
     """Return a notice for each stored value that the deploy newly puts into a label.
 
+    The first deploy of a project without a Compose file names the values that it does not get.
+
     Raises:
         FailedPrecondition: the client knows no stored values, so its deploy would undo them.
     """
     view, sealer = operations.memory, operations.sealer
-    if not (values := read_settings(view, sealer, app).values) or request.written is None:
+    settings = read_settings(view, sealer, app)
+    if not (values := settings.values):
         return []
+    if request.written is None:
+        is_implied = request.origin is not None and not request.variables.stored
+        unused = sorted(name for name in values if not settings.variables[name].services)
+        is_told = is_implied and unused and not view.services_of_app(app)
+        notice = (
+            f"no service gets the stored value of {first_names(unused, _NAMED)}, because no"
+            " Compose file names it: store it again with --service web"
+        )
+        return [notice] if is_told else []
     running = SourceHistory(view, sealer, read_history(view, app)).running()
     uses_values = any(source.project.variables.stored for source in running.values())
     if uses_values and request.variables == ProjectVariables():

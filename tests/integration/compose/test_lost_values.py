@@ -198,3 +198,13 @@ async def test_warning_does_not_repeat_the_rest_of_a_password(app: SettingsApp) 
     assert "hush" not in app.notices
     for part in (".env: the value of KEY", "a.env: the value of OTHER", "HOST is not set"):
         assert part in app.notices
+
+
+@with_app
+async def test_lone_dockerfile_names_the_stored_values_that_it_lacks(app: SettingsApp) -> None:
+    await app.set(KEY=VALUE)
+    project = await app.load({"Dockerfile": "FROM a"})
+    await app.deploy(project, images={"web": "a"})
+    assert "no service gets the stored value of KEY" in app.notices
+    await app.set("web", KEY=VALUE)
+    assert app.env("web") == {"KEY": VALUE}
