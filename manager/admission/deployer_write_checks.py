@@ -48,7 +48,7 @@ from shoal.model.access.records import (
     PrivateRouteNames,
 )
 from shoal.model.apps.admin_only_settings import WithheldSettings
-from shoal.model.apps.files.project_binds import bind_path, is_uploaded, seed_images
+from shoal.model.apps.files.project_binds import bind_path, is_uploaded, seed_labels
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, secret_and_config_ids
@@ -249,7 +249,7 @@ class StoreLimits:
         """Reject copying project files into a volume that a privileged service mounts."""
         old, new = (
             {
-                (mount.source, *seed_images(mount))
+                (mount.source, *seed_labels(mount))
                 for mount in _container(service).mounts
                 if bind_path(mount)
             }

@@ -24,7 +24,7 @@ _UNLISTED = {
     *("shoal.ingress.traefik", "shoal.ingress.capable"),
     *("io.shoal.floating-ip", "io.shoal.floating-ip.lan"),
     *("io.shoal.bind.edits", "io.shoal.bind.tracked", "io.shoal.bind.untracked"),
-    *("io.shoal.file-modes", "io.shoal.options-changed"),
+    *("io.shoal.bind.replaces", "io.shoal.file-modes", "io.shoal.options-changed"),
     *("shoal.api-socket", "shoal.backup.loading"),
     # Not labels
     *("shoal.service", "shoal.change-id", "shoal.build-group"),

@@ -113,31 +113,34 @@ def test_project_files_are_uploaded_and_app_writes_survive_deploys(folder: Folde
     assert folder.container() == container
 
     write_files(folder.path, dict.fromkeys((*files, "site/laptop.db"), "2"))
-    assert "Left out: 1 untracked file (1 B): ./site/laptop.db" in folder.shoal("deploy")
-    show = "grep . /init/run /site/* /state /missing/row"
-    kept = ["/site/b:app", "/site/new:app", "/state:app", "/missing/row:app"]
-    assert folder.run(show).split() == ["/init/run:2", "/site/a:2", *kept]
+    refusal = folder.shoal("deploy", status=1)
+    assert "Left out: 1 untracked file (1 B): ./site/laptop.db" in refusal
+    assert folder.container() == container
+    (copy,) = set(re.findall(r"\.b\.app-\w+", refusal))
+    assert copy in folder.shoal("deploy", "--accept", "file-replaced")
+    show = f"grep -h . /init/run /site/a /site/b /state /site/{copy} /site/new /missing/row"
+    assert folder.run(show).split() == ["2"] * 4 + ["app"] * 3
     folder.shoal("rollback", APP)
-    assert folder.run(show).split() == ["/init/run:1", "/site/a:1", *kept]
+    assert folder.run(show).split() == ["1"] * 4 + ["app"] * 3
 
 
 @pytest.mark.release
 def test_edits_reach_a_written_volume_without_git(folder: Folder) -> None:
     folder.write(web=service("./config:/config", "./single:/single"))
-    names = ("config/a.conf", "config/b.conf", "config/pg/PG_VERSION", "single")
+    names = ("config/a.conf", "config/b.txt", "config/pg/PG_VERSION", "single")
     write_files(folder.path, dict.fromkeys(names, "1"))
     folder.shoal("deploy")
-    folder.run("printf app | tee /config/log /config/b.conf /config/pg/rows /single")
+    folder.run("printf app | tee /config/log /config/b.txt /config/pg/rows /single")
     assert "No changes:" in folder.shoal("deploy")
 
     write_files(folder.path, dict.fromkeys(names, "2"))
     output = folder.shoal("deploy")
     assert "replaces ./config/a.conf in volume" in output
-    show = "grep -h . /config/*.conf /config/pg/PG_VERSION /single"
+    show = "grep -h . /config/a.conf /config/b.txt /config/pg/PG_VERSION /single"
     assert folder.run(show).split() == ["2", "app", "1", "app"]
     again = folder.shoal("deploy")
     assert "No changes:" in again
-    assert "./config/b.conf: not sent" in again
+    assert "./config/b.txt: not sent" in again
     for command in re.findall(r"`shoal (.*?)`", again):
         subprocess.run(
             f"{shlex.join(folder.cluster.shoal)} {command}",

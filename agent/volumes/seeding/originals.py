@@ -30,7 +30,7 @@ def keep_originals(
         if step.action not in (Action.REPLACE, Action.REWRITE) or not old or not new:
             continue
         target, staged = originals / step.path, staging / "original"
-        if new.is_tracked or old.kind is not Kind.FILE or os.path.lexists(target):
+        if new.is_tracked or step.copy or old.kind is not Kind.FILE or os.path.lexists(target):
             continue
         try:
             if _copy(root, step.path, old, staged, progress):

@@ -1,7 +1,8 @@
 """Plans which files to create, replace and delete when seeding a volume. Pure.
 
 A path may change only while it still has the content of the last seeding; owner and mode are
-ignored. The files of a database change together or not at all.
+ignored. The owner can consent to exceptions. The files of a database change together or not at
+all.
 """
 
 from collections import Counter
@@ -22,7 +23,10 @@ from agent.volumes.seeding.entries import (
     with_parents,
 )
 from agent.volumes.seeding.record import Record
-from shoal.model.volumes.database_files import Databases
+from shoal.model.apps.files.replacements import Replacements, edit_key
+from shoal.model.volumes.database_files import Databases, is_single_file_database
+
+_NO_REPLACEMENTS = Replacements()
 
 
 class Action(Enum):
@@ -42,6 +46,7 @@ class SeedingStep(msgspec.Struct, frozen=True):
         present: the expected current state of the path, checked before the change.
         seeded: the entry to store in the volume's seeding record.
         mode, owner: for the new file, preserving any chmod or chown by the app.
+        copy: the path that keeps the app's version of the file, whatever it has become.
     """
 
     action: Action
@@ -50,6 +55,7 @@ class SeedingStep(msgspec.Struct, frozen=True):
     seeded: Entry | None
     mode: int = 0
     owner: tuple[int, int] = (0, 0)
+    copy: str = ""
 
 
 class OtherUsers(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,12 +78,14 @@ class SeedingPlan(msgspec.Struct, kw_only=True):
     Attributes:
         files: the record's entries before the first step.
         left_out: files that are skipped to preserve the app's changes.
+        matched: the keys of the edits that equal the app's version, and so need no step.
         is_postponed: some changes wait until other containers have stopped.
     """
 
     files: dict[str, Entry]
     steps: list[SeedingStep] = []
     left_out: set[str] = set()
+    matched: set[str] = set()
     is_postponed: bool = False
 
 
@@ -89,6 +97,7 @@ def plan_seeding(
     *,
     keep_untracked: bool,
     edited: Collection[str] = (),
+    accepted: Replacements = _NO_REPLACEMENTS,
 ) -> SeedingPlan:
     """Plan a volume's seeding from its record, its current files and the new seed.
 
@@ -97,8 +106,15 @@ def plan_seeding(
     the untracked files in `edited` may change, and never those of a database.
     """
     withheld: set[str] = set()
+    replaceable: set[str] = set()
     if is_written := record.summary.is_written:
         databases = Databases({*record.files, *found, *seed}, is_cautious=True)
+        replaceable = {
+            path
+            for path, entry in (seed.items() if accepted.keys else ())
+            if _key(path, record.files.get(path), entry) in accepted.keys
+            if databases.containing(path) is None and not is_single_file_database(path)
+        }
         withheld = {
             path
             for path, entry in seed.items()
@@ -131,7 +147,13 @@ def plan_seeding(
         planner.delete(path)
     for path in sorted(seed):
         planner.write(path, seed[path])
+    for path in sorted(replaceable & seed.keys() & planner.plan.left_out):
+        planner.supersede(path, seed[path], accepted.copy_of(path))
     return planner.plan
+
+
+def _key(path: str, seeded: Entry | None, entry: Entry) -> str:
+    return edit_key(path, seeded.digest.hex() if seeded else "", entry.digest.hex())
 
 
 class _Planner:
@@ -142,6 +164,7 @@ class _Planner:
     ) -> None:
         self.plan = SeedingPlan(files=dict(record.files))
         self._is_written = record.summary.is_written
+        self._matched_before = record.summary.matched
         self._seeded = dict(record.files)
         self._present = dict(found)
         self._children = Counter(parent_of(path) for path in found if path != ROOT)
@@ -177,8 +200,12 @@ class _Planner:
         elif self._is_written and not entry.is_tracked and same_content(present, entry):
             self.plan.files[path] = self._seeded[path] = entry  # as after `docker cp`
         elif not self._may_write(path, entry):
-            if not is_directory(entry) and not same_content(present, entry):
-                self.plan.left_out.add(path)
+            key = _key(path, seeded, entry)
+            if not is_directory(entry):
+                if same_content(present, entry) or key in self._matched_before:
+                    self.plan.matched.add(key)
+                else:
+                    self.plan.left_out.add(path)
         elif seeded is None or present is None:
             self._add(
                 SeedingStep(
@@ -190,6 +217,23 @@ class _Planner:
             action = Action.REWRITE if is_pinned else Action.REPLACE
             mode = _mode(seeded, present, entry)
             self._add(SeedingStep(action, path, present, entry, mode, present.owner))
+
+    def supersede(self, path: str, entry: Entry, copy: str) -> None:
+        """Write a file that was left out. The app's version stays at `copy`."""
+        present = self._present.get(path)
+        if entry.kind is not Kind.FILE or not is_directory(self._present.get(parent_of(path))):
+            return
+        if present is None:
+            owner = self._owner(path, entry)
+            self._add(SeedingStep(Action.CREATE, path, None, entry, entry.mode, owner))
+        elif present.kind is Kind.FILE:
+            mode = _mode(self._seeded.get(path, entry), present, entry)
+            self._add(
+                SeedingStep(Action.REPLACE, path, present, entry, mode, present.owner, copy)
+            )
+        else:
+            return
+        self.plan.left_out.remove(path)
 
     def _keep_content(self, path: str, seeded: Entry, entry: Entry) -> None:
         self.plan.files[path] = seeded = replace(seeded, is_tracked=entry.is_tracked)

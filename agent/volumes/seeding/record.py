@@ -15,10 +15,12 @@ from agent.volumes.seeding.entries import (
 )
 from shoal.model.apps.files.project_binds import (
     EDITS_LABEL,
+    REPLACES_LABEL,
     TRACKED_LABEL,
     UNTRACKED_LABEL,
     content_digest,
 )
+from shoal.model.apps.files.replacements import Replacements
 
 MAX_UNTRACKED_FILES = 100_000
 """Above this many untracked files, a volume counts as written; checking them is too slow."""
@@ -28,11 +30,13 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     """The images with the tracked and untracked files to copy into a volume; each optional.
 
     `edits` has newer versions of untracked files, sent after the app had written to the volume.
+    `replaces` is the label of the `Replacements` that the owner has accepted.
     """
 
     tracked: str = ""
     untracked: str = ""
     edits: str = ""
+    replaces: str = ""
 
     @staticmethod
     def of_labels(labels: Mapping[str, str]) -> "Seed":
@@ -40,13 +44,15 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
             tracked=labels.get(TRACKED_LABEL, ""),
             untracked=labels.get(UNTRACKED_LABEL, ""),
             edits=labels.get(EDITS_LABEL, ""),
+            replaces=labels.get(REPLACES_LABEL, ""),
         )
 
     @property
     def key(self) -> str:
         """A content key, equal across uploads although their image names differ."""
         key = f"{content_digest(self.tracked)}+{content_digest(self.untracked)}"
-        return f"{key}+{content_digest(self.edits)}" if self.edits else key
+        later = (content_digest(self.edits), Replacements.of_label(self.replaces).id)
+        return "+".join((key, *filter(None, later)))
 
 
 class ServiceSeed(msgspec.Struct, frozen=True):
@@ -68,6 +74,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
         is_postponed: the last seeding left out files that a later one may be able to write.
         services: by service ID.
         mount_points: paths that the runtime or the agent creates for mounts.
+        has_skipped_edits, matched: as in `SeedState` and `SentFiles`.
     """
 
     inode: int = 0
@@ -80,6 +87,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     mount_points: frozenset[str] = frozenset()
     left_out: tuple[str, ...] = ()
     left_out_count: int = 0
+    has_skipped_edits: bool = False
+    matched: frozenset[str] = frozenset()
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True):

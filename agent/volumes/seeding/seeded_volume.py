@@ -30,12 +30,13 @@ from agent.volumes.seeding.record import (
 )
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, entry_of, times_of
-from agent.volumes.seeding.sent_files import SentListing
+from agent.volumes.seeding.sent_files import MAX_LISTED_FILES, SentListing
 from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.apps.files.project_binds import SeedState, content_digest, is_data_image
+from shoal.model.apps.files.replacements import Replacements
 from shoal.model.apps.files.sent_files import SNIFFED_BYTES, is_text
 
 _log = structlog.get_logger(__name__)
@@ -170,6 +171,7 @@ class SeededVolume:
             others,
             keep_untracked=keep_untracked,
             edited=_edited(record, unpacked),
+            accepted=Replacements.of_label(seed.replaces),
         )
         summary = record.summary
         is_unavailable = unpacked.lacks_untracked and unpacked.directories.edits is None
@@ -193,10 +195,9 @@ class SeededVolume:
             is_written=summary.is_written or untracked > MAX_UNTRACKED_FILES + 1,
             is_interrupted=False,
             is_postponed=plan.is_postponed or (lacks_files and not summary.is_written),
-            left_out=_first_names(sorted(plan.left_out)),
-            left_out_count=len(plan.left_out),
         )
-        self.record_file.save(Record(summary=finish(summary), files=plan.files))
+        summary = finish(_with_skipped(summary, plan))
+        self.record_file.save(Record(summary=summary, files=plan.files))
         if not seed.edits and not plan.is_postponed:
             self.record_file.delete_originals()
 
@@ -260,6 +261,16 @@ class SeededVolume:
             remove_tree_if_possible(directory)
 
 
+def _with_skipped(summary: Summary, plan: SeedingPlan) -> Summary:
+    return replace(
+        summary,
+        left_out=_first_names(sorted(plan.left_out)),
+        left_out_count=len(plan.left_out),
+        has_skipped_edits=bool(plan.left_out),
+        matched=frozenset(sorted(plan.matched)[:MAX_LISTED_FILES]),
+    )
+
+
 def _edited(record: Record, unpacked: UnpackedSeed) -> set[str]:
     """Return the untracked paths of a seed that may change in a written volume.
 
@@ -295,6 +306,7 @@ def _state_of(summary: Summary) -> SeedState:
         applied=tuple(content_digest(image) for image in images if image),
         left_out=summary.left_out,
         left_out_count=summary.left_out_count,
+        has_skipped_edits=summary.has_skipped_edits,
     )
 
 

@@ -19,6 +19,7 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.apps.files.project_binds import (
     EDITS_LABEL,
+    REPLACES_LABEL,
     TRACKED_LABEL,
     UNTRACKED_LABEL,
     SeedState,
@@ -118,6 +119,7 @@ class SeedingQueue:
             TRACKED_LABEL: seed.tracked,
             UNTRACKED_LABEL: seed.untracked,
             EDITS_LABEL: seed.edits,
+            REPLACES_LABEL: seed.replaces,
         }
         kept = {key: value for key, value in volume.labels.items() if key not in images}
         return kept | {label: image for label, image in images.items() if image}

@@ -1,8 +1,8 @@
 """Lists the files that seeds have put into a written volume, for the client. Blocking."""
 
 import os
-from collections import defaultdict
-from collections.abc import Iterable
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from agent.volumes.progress import Progress
 from agent.volumes.seeding.entries import (
+    ROOT,
     Entry,
     Kind,
     child_of,
@@ -23,14 +24,22 @@ from agent.volumes.seeding.volume_files import (
     MAX_VERIFIED_BYTES,
     PATH_CHANGED,
     inspect,
+    is_text_file,
     open_directory,
     open_entry,
 )
-from shoal.model.apps.files.sent_files import SMALL_FILE_BYTES, SentFile, SentFiles, group_of
-from shoal.model.volumes.database_files import Databases
+from shoal.model.apps.files.sent_files import (
+    SMALL_FILE_BYTES,
+    SentFile,
+    SentFiles,
+    group_of,
+    is_settings,
+)
+from shoal.model.volumes.database_files import Databases, is_single_file_database
 
 MAX_LISTED_FILES = 20_000
 _MAX_FOREIGN_NAMES = 1000
+_MAX_SEARCHED_DIRECTORIES, _MAX_CREATED_FILES = 50, 200
 
 
 class SentListing:
@@ -58,8 +67,12 @@ class SentListing:
             self._list(directory, by_directory.get(directory, set()))
         files = tuple(map(self._compare, self._without_databases(paths[:MAX_LISTED_FILES])))
         changed = (file.path for file in files if file.is_changed)
+        created = tuple(map(self._compare, self._created_settings()))
+        databases = Databases({*self._record.files, *self._found}, is_cautious=True)
         return SentFiles(
-            files=files,
+            files=tuple(self._marked(file, databases) for file in files),
+            created=tuple(self._marked(file, databases) for file in created),
+            matched=self._record.summary.matched,
             app_groups=frozenset(map(group_of, (*changed, *self._foreign))),
             crowded=frozenset(self._crowded),
             is_partial=len(paths) > MAX_LISTED_FILES,
@@ -79,6 +92,52 @@ class SentListing:
 
     def _list(self, path: str, listed: set[str]) -> None:
         limit = len(listed) + _MAX_FOREIGN_NAMES
+        entries = self._entries(path, limit)
+        self._foreign.update(
+            name
+            for name, is_directory in entries
+            if not is_directory and name not in listed and name.isprintable()
+        )
+        if len(entries) == limit:
+            self._crowded.add(path)
+
+    def _created_settings(self) -> list[str]:
+        """Return the app's own files that the project may have begun to track."""
+        skipped = self._record.summary.left_out
+        for directory in {above for path in skipped for above in with_parents(parent_of(path))}:
+            self._entries(directory, _MAX_FOREIGN_NAMES)  # for the signs of a database
+        paths = dict.fromkeys((*skipped, *filter(is_settings, self._upper_files())))
+        own = (p for p in paths if p in self._found and p not in self._record.files)
+        return list(islice(filter(str.isprintable, own), _MAX_CREATED_FILES))
+
+    def _upper_files(self) -> Iterator[str]:
+        waiting = deque([ROOT])
+        for _ in range(_MAX_SEARCHED_DIRECTORIES):
+            entries = self._entries(waiting.popleft(), _MAX_FOREIGN_NAMES) if waiting else []
+            waiting += (path for path, is_directory in entries if is_directory)
+            yield from (path for path, is_directory in entries if not is_directory)
+
+    def _marked(self, file: SentFile, databases: Databases) -> SentFile:
+        """Tell whether the project's file can replace the app's version."""
+        if not file.is_changed or is_single_file_database(file.path):
+            return file
+        if databases.containing(file.path) is not None:
+            return file
+        parent, _, name = file.path.rpartition("/")
+        try:
+            with open_directory(self._root, parent) as above:
+                try:
+                    with open_entry(above, name) as held:
+                        return replace(file, is_replaceable=is_text_file(held))
+                except FileNotFoundError:
+                    return replace(file, is_replaceable=True, is_deleted=True)
+        except OSError as error:
+            if error.errno not in PATH_CHANGED:
+                raise
+            return file
+
+    def _entries(self, path: str, limit: int) -> list[tuple[str, bool]]:
+        """Return the paths in a directory, and whether each is a directory."""
         try:
             with open_directory(self._root, path) as directory, os.scandir(directory) as found:
                 entries = [
@@ -88,21 +147,15 @@ class SentListing:
         except OSError as error:
             if error.errno not in PATH_CHANGED:
                 raise
-            return
+            return []
         self._found.update(name for name, _ in entries)
-        self._foreign.update(
-            name
-            for name, is_directory in entries
-            if not is_directory and name not in listed and name.isprintable()
-        )
-        if len(entries) == limit:
-            self._crowded.add(path)
+        return entries
 
     def _compare(self, path: str) -> SentFile:
         self._progress.advance(files=1)
-        seeded = self._record.files[path]
+        seeded = self._record.files.get(path, Entry(Kind.FILE))
         present, modified = self._read(path, seeded)
-        is_changed = not same_content(seeded, present)
+        is_changed = path not in self._record.files or not same_content(seeded, present)
         if present is not None and not is_changed and present.stamp != seeded.stamp:
             self.verified[path] = replace(seeded, stamp=present.stamp)
         return SentFile(

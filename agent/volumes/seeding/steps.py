@@ -8,6 +8,7 @@ blocks a process that opens it meanwhile.
 import errno
 import fcntl
 import os
+import posixpath
 import signal
 from collections.abc import Sequence
 from enum import Enum, auto
@@ -24,6 +25,7 @@ from agent.volumes.seeding.volume_files import (
     PATH_CHANGED,
     closing_descriptor,
     inspect,
+    is_text_file,
     open_directory,
     open_entry,
     reopen,
@@ -113,6 +115,8 @@ class StepRunner:
             os.rmdir(name, dir_fd=directory)
             return Result.DONE
         with open_entry(directory, name) as held:
+            if step.copy:
+                return _supersede(step, staged, directory, name, held)
             if not self._is_unchanged(step, held):
                 return Result.CHANGED
             if step.action is Action.CHMOD:
@@ -149,6 +153,25 @@ class StepRunner:
                 raise
             return False
         return True
+
+
+def _supersede(step: SeedingStep, staged: str, directory: int, name: str, held: int) -> Result:
+    """Replace the app's text file. It is linked first, so that a crash loses nothing."""
+    if not is_text_file(held):
+        return Result.CHANGED
+    copy = posixpath.basename(step.copy)
+    with closing_descriptor(reopen(held, os.O_RDONLY)) as file:
+        is_leased = _lease(file, fcntl.F_RDLCK)
+        try:
+            os.link(f"/proc/self/fd/{file}", copy, dst_dir_fd=directory, follow_symlinks=True)
+        except FileExistsError:
+            if not os.path.samestat(os.lstat(copy, dir_fd=directory), os.fstat(file)):
+                raise  # the consent has been used, and its copy must stay
+        os.fsync(directory)
+        result = _swap(step, staged, directory, name, held, file if is_leased else None)
+    if result is Result.BUSY:
+        os.unlink(copy, dir_fd=directory)
+    return result
 
 
 def _overwrite(file: int, source: str) -> None:

@@ -28,6 +28,7 @@ from agent.volumes.seeding.entries import (
 )
 from agent.volumes.seeding.record import Record
 from agent.volumes.seeding.seed_files import entry_of, link_digest, read_content
+from shoal.model.apps.files.sent_files import SNIFFED_BYTES, is_text
 from shoal.model.volumes.database_files import MARKER_NAMES, main_file, with_journals
 
 MAX_VERIFIED_BYTES = 256 << 20
@@ -66,6 +67,14 @@ def open_entry(directory: int, name: str) -> Iterator[int]:
 
 def reopen(held: int, flags: int) -> int:
     return os.open(f"/proc/self/fd/{held}", flags | os.O_NONBLOCK)
+
+
+def is_text_file(held: int) -> bool:
+    """Whether an open O_PATH entry is a regular file with text."""
+    if entry_of(os.fstat(held)).kind is not Kind.FILE:
+        return False
+    with closing_descriptor(reopen(held, os.O_RDONLY)) as file:
+        return is_text(os.read(file, SNIFFED_BYTES))
 
 
 def stamp_of(status: os.stat_result, *, is_private: bool = False) -> tuple[int, int] | None:

@@ -18,6 +18,7 @@ from shoal.model.apps.files.project_binds import (
     is_data_image,
     is_uploaded,
 )
+from shoal.model.apps.files.replacements import Replacements
 from shoal.model.spec.service import ServiceSpec
 
 _DIGEST = re.compile(r"[0-9a-f]{64}")
@@ -35,6 +36,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
         current: the images that services use for it now; None if none mounts it.
         reusable: images by content digest.
         local: the client's scan of the path; None if it sent none.
+        last_version: the number of the app's newest version.
     """
 
     path: str
@@ -49,6 +51,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     current: Images | None = None
     reusable: Mapping[str, str] = msgspec.field(default_factory=dict)
     local: LocalBind | None = None
+    last_version: int = 0
 
     @property
     def is_missing(self) -> bool:
@@ -97,6 +100,32 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def images(self) -> Images:
         """The images to mount; in a plan, content not yet uploaded has a placeholder digest."""
+        files, current = self._files, self.current or Images()
+        if (replacements := self.replacements) is not None:
+            return replace(files, replaces=replacements.label)
+        return current if self._has_current_files else replace(files, replaces="")
+
+    @property
+    def replacements(self) -> Replacements | None:
+        """The edits that replace the app's files, unless an earlier deploy has settled them."""
+        if self.local is None or self.volume is None or not self.keeps_data:
+            return None
+        keys = frozenset(edit.key for edit in self.local.report.replacements)
+        if self._has_current_files:
+            accepted = Replacements.of_label((self.current or Images()).replaces)
+            # COMPAT(stored 0.7): An edit that it has skipped stops no unchanged deploy.
+            is_skipped = any(copy.has_skipped_edits for copy in self.state.copies.values())
+            if keys <= accepted.keys or not is_skipped:
+                return None
+        return Replacements.for_version(self.last_version, keys) if keys else None
+
+    @property
+    def _has_current_files(self) -> bool:
+        current = self.current or Images()
+        return replace(self._files, replaces=current.replaces) == current
+
+    @property
+    def _files(self) -> Images:
         current, volume = self.current or Images(), self.wanted_volume
         if volume is not None and self.keeps_data:
             tracked, edits = self._image(self.tracked), self._image(self.edits)
@@ -142,6 +171,8 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
             yield f"{self.path} does not exist: create it, or remove create_host_path: false"
         if any(not _is_valid(content) for content in self.uploads):
             yield f"{self.path}: the request has an invalid digest or image for its files"
+        if (edits := self.replacements) and Replacements.of_label(edits.label) != edits:
+            yield f"{self.path}: the request has an invalid list of files to replace"
         if self.volume is not None:
             yield from self._volume_refusals(self.volume)
 
@@ -159,6 +190,12 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
                 f"{self.path}: {', '.join(self.state.silent)} does not respond, so Shoal cannot"
                 f" tell whether the app needs volume {volume.name} with :ro. Try again when the"
                 " node responds, or when shoal node ls shows it as down"
+            )
+        skipped = self.local.untracked if self.local and self.is_known else None
+        if skipped and self.state.is_written and not self.state.has_applied(skipped.digest):
+            yield (
+                f"{self.path}: the app has just written to volume {volume.name}, so your"
+                " untracked files must be compared with it: deploy again"
             )
         if self.is_known and self.keeps_data and self.wanted_volume != volume:
             old, new = ("file", "directory") if volume.is_file else ("directory", "file")

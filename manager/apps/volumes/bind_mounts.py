@@ -13,6 +13,7 @@ from shoal.model.apps.files.project_binds import (
     CONTENT_ROOT,
     EDITS_LABEL,
     PATH_LABEL,
+    REPLACES_LABEL,
     SEED_LABELS,
     TRACKED_LABEL,
     UNTRACKED_LABEL,
@@ -26,11 +27,15 @@ from shoal.model.stack_labels import APP_LABEL
 
 
 class Images(msgspec.Struct, frozen=True):
-    """The images that hold one path's files. A read-only path has only `tracked`."""
+    """The images that hold one path's files. A read-only path has only `tracked`.
+
+    `replaces` is the label of the `Replacements` that go with these images.
+    """
 
     tracked: str = ""
     untracked: str = ""
     edits: str = ""
+    replaces: str = ""
 
     @classmethod
     def of(cls, mount: Mount) -> "Images":
@@ -124,6 +129,7 @@ def _with_seed(mount: Mount, images: Images) -> Mount:
         TRACKED_LABEL: images.tracked,
         UNTRACKED_LABEL: images.untracked,
         EDITS_LABEL: images.edits,
+        REPLACES_LABEL: images.replaces,
     }
     labels = {name: value for name, value in labels.items() if value}
     return replace(mount, volume_options=replace(options, labels=labels))

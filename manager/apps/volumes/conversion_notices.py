@@ -115,8 +115,8 @@ def changed_notices(root: Root) -> Iterator[str]:
         if root.volume is not None and copy.changed:
             names = first_names(copy.changed, _NAMED, copy.changed_count)
             yield (
-                f"{root.path}: a deploy leaves out the files that the app has changed in volume"
-                f" {root.volume.name} on {node}: {names}"
+                f"{root.path}: the app has changed these files in volume {root.volume.name} on"
+                f" {node}: {names}"
             )
 
 
@@ -124,9 +124,10 @@ def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str
     """After a rollout, list the project files that were not copied to the volume."""
     for node, copy in sorted(state.copies.items()):
         if copy.left_out:
+            advice = ". To replace the app's text files, deploy again" * copy.has_skipped_edits
             yield (
                 f"{path}: not copied to volume {volume} on {node}, to keep what the app wrote:"
-                f" {first_names(copy.left_out, _NAMED, copy.left_out_count)}"
+                f" {first_names(copy.left_out, _NAMED, copy.left_out_count)}{advice}"
             )
 
 

@@ -12,7 +12,7 @@ from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
 from shoal.model.apps.files.project_binds import BindRoot, content_digest
-from shoal.model.apps.files.sent_files import FileNames
+from shoal.model.apps.files.sent_files import EditReport, FileNames
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
@@ -53,19 +53,35 @@ def edit_risks(root: Root) -> Iterator[RiskyChange]:
         yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text, only_tells=True)
 
 
+def replacement_risks(root: Root) -> Iterator[RiskyChange]:
+    """Yield the risk of replacing files that the app has changed too."""
+    if root.volume is None or root.local is None or (accepted := root.replacements) is None:
+        return
+    edits = root.local.report.replacements
+    copies = sorted({accepted.copy_of(edit.path) for edit in edits if not edit.is_deleted})
+    kept = f"The app's version is kept there as {first_names(copies, _NAMED)}. " * bool(copies)
+    text = (
+        f"the deploy replaces {_names(root, _contested(root.local.report))} in volume"
+        f" {root.volume.name}, which the app has {'changed' if copies else 'deleted'} too."
+        f" {kept}To go on with the app's version, undo your edit, or fetch the file into the"
+        " project with `shoal cp`"
+    )
+    yield service_risk(RiskKind.FILE_REPLACED, root.service, text)
+
+
+def _contested(report: EditReport) -> FileNames:
+    paths = sorted({edit.path for edit in report.replacements})
+    return FileNames(first=tuple(paths), count=len(paths))
+
+
 def unsent_warnings(
     root: Root, services: Iterable[AppService], mounts: BindMounts
 ) -> Iterator[str]:
     """Name the edits that the deploy does not send, and say how to send them."""
     if root.volume is None or (local := root.local) is None:
         return
-    skipped = local.untracked if root.is_known and root.state.is_written else None
-    if skipped is not None and not root.state.has_applied(skipped.digest):
-        yield (
-            f"{root.path}: its untracked files were not sent, because the app has just written"
-            f" to volume {root.volume.name}. Deploy again to send those that you have edited"
-        )
-    if (conflicts := local.report.conflicts).first:
+    settled = FileNames() if root.replacements else _contested(local.report)
+    for conflicts in (names for names in (local.report.conflicts, settled) if names.first):
         text = (
             f"{_names(root, conflicts)}: not sent, to keep what the app wrote in volume"
             f" {root.volume.name}"

@@ -14,7 +14,7 @@ from msgspec.structs import astuple, replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind, chosen_services
 from manager.apps.compose.conversion import convert
-from manager.apps.history.versions import current_specs
+from manager.apps.history.versions import current_specs, stored_versions
 from manager.apps.volumes import conversion_notices, file_edits, pinning_binds
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages
@@ -57,6 +57,7 @@ class ProjectBinds:
         self._app = app
         self._request = request
         self._current = current_specs(view, app)
+        self._last_version = max((v.number for v in stored_versions(view, app)), default=0)
         self._known = known_volumes(view, app)
         self._reusable = ReusableImages(operations, app, ask)
         self._states: dict[str, VolumeState] = {}
@@ -248,6 +249,7 @@ class ProjectBinds:
             current=current,
             reusable=await self._reusable.for_path(preferred, name, state, specs),
             local=self._request.binds.get(path),
+            last_version=self._last_version,
         )
 
     def _current_images(
@@ -267,6 +269,7 @@ class ProjectBinds:
         for root in roots.values():
             yield from conversion_notices.root_risks(root)
             yield from file_edits.edit_risks(root)
+            yield from file_edits.replacement_risks(root)
         for path, name in self._left.items():
             specs = self._current.values()
             yield from pinning_binds.leaving_risks(specs, path, name, self._states[name])

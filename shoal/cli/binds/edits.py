@@ -16,14 +16,17 @@ from msgspec import Struct
 
 from shoal.cli.binds.entries import Entry, Source, entry_of, parents_of
 from shoal.model.apps.files.project_binds import BindRoot
+from shoal.model.apps.files.replacements import MAX_REPLACEMENTS, edit_key
 from shoal.model.apps.files.sent_files import (
     SMALL_FILE_BYTES,
     SNIFFED_BYTES,
     EditReport,
     FileNames,
+    Replacement,
     SentFile,
     SentFiles,
     group_of,
+    is_settings,
     is_text,
 )
 from shoal.model.volumes.database_files import SQLITE_HEADER, Databases
@@ -44,6 +47,7 @@ class Edits(Struct, kw_only=True):
             are included, so that a rollback to this upload undoes later edits of them.
         compared: the files that need no mention as left out.
         conflicts: edited files that the app has changed too, or whose siblings it has.
+        replacements: edits that replace the app's version with consent, unlike `conflicts`.
         removed: sent files that the folder no longer has. They stay in the volume.
         tracked: for a folder that has lost its repository, the files to send as tracked.
         unsendable: edited files of such a folder, if it lacks other tracked files.
@@ -54,6 +58,7 @@ class Edits(Struct, kw_only=True):
     replaced: set[str] = set()
     added: set[str] = set()
     conflicts: set[str] = set()
+    replacements: dict[str, Replacement] = {}
     removed: set[str] = set()
     tracked: set[str] = set()
     unsendable: set[str] = set()
@@ -64,6 +69,7 @@ class Edits(Struct, kw_only=True):
             replaced=_sample(self.replaced),
             added=_sample(self.added),
             conflicts=_sample(self.conflicts),
+            replacements=tuple(self.replacements.values()),
         )
 
 
@@ -145,16 +151,22 @@ class Comparison:
     """Finds the edits of one bind.
 
     Args:
-        git_files: the files that Git tracks now.
+        git_files: the files that Git tracks now; None without a repository.
         keeps_tracked: the deploy has no tracked files, so the services keep the last ones.
     """
 
     def __init__(
-        self, source: Source, root: BindRoot, git_files: Collection[str], *, keeps_tracked: bool
+        self,
+        source: Source,
+        root: BindRoot,
+        git_files: Collection[str] | None,
+        *,
+        keeps_tracked: bool,
     ) -> None:
         self._root = root
         self._folder = _Folder(source, root.excluded)
-        self._git_files = git_files
+        self._git_files = git_files or ()
+        self._has_git = git_files is not None
         self._keeps_tracked = keeps_tracked
         self._edits = Edits()
         self._sent: dict[str, Entry] = {}
@@ -171,6 +183,9 @@ class Comparison:
                 if stop.is_set():
                     return self._edits
                 self._compare(file, copy)
+            for file in copy.created:
+                if (entry := self._folder.entry(file.path)) and entry.name in self._git_files:
+                    self._compare(file, copy)
         self._add_new_files()
         self._send_without_git()
         edits = self._edits
@@ -200,14 +215,14 @@ class Comparison:
         self, file: SentFile, copy: SentFiles, entry: Entry, digest: str, *, is_tracked: bool
     ) -> None:
         edits, name = self._edits, file.path
-        if digest == file.digest or (digest and digest == file.present):
+        if digest and digest in (file.digest, file.present):
             # A download of the app's version would count as sent, and a rollback would undo it.
             if not (file.is_changed or is_tracked):
                 # Otherwise a file that was taken out of Git would be deleted.
                 is_released = file.is_tracked and self._git_files
                 (self._sent if is_released else self._unchanged)[name] = entry
         elif file.is_changed:
-            self._keep_back(name, entry)
+            self._contest(file, copy, entry, digest, is_tracked=is_tracked)
         elif is_tracked:
             self._edited_tracked.add(name)
         elif _is_of_app(name, copy) and not entry.link and not self._folder.is_text(entry):
@@ -215,6 +230,29 @@ class Comparison:
         else:
             edits.replaced.add(name)
             self._sent[name] = entry
+
+    def _contest(
+        self, file: SentFile, copy: SentFiles, entry: Entry, digest: str, *, is_tracked: bool
+    ) -> None:
+        """Decide on a file that both the project and the app have changed.
+
+        A file that a repository leaves untracked may be a development copy, so it stays back.
+        """
+        edits, name = self._edits, file.path
+        key = edit_key(name, file.digest, digest)
+        if key in copy.matched:
+            return
+        is_of_project = is_tracked or (not self._has_git and is_settings(name))
+        has_room = len(edits.replacements) < MAX_REPLACEMENTS
+        is_possible = digest and file.is_replaceable and self._folder.is_text(entry)
+        if not (is_of_project and is_possible and has_room):
+            self._keep_back(name, entry)
+            return
+        edits.replacements[key] = Replacement(path=name, key=key, is_deleted=file.is_deleted)
+        if not is_tracked:
+            self._sent[name] = entry
+        elif entry.name not in self._git_files:
+            self._edited_tracked.add(name)
 
     def _keep_back(self, name: str, entry: Entry) -> None:
         """Report a conflict; not for a database, which its advice would overwrite."""
@@ -247,7 +285,8 @@ class Comparison:
         is_complete = all(e or file.is_changed for e, file in zip(found, files, strict=True))
         if is_complete and not any(copy.is_partial for copy in copies):
             self._edits.tracked = {entry.name for entry in found if entry is not None}
-            self._edits.replaced |= self._edited_tracked
+            contested = {edit.path for edit in self._edits.replacements.values()}
+            self._edits.replaced |= self._edited_tracked - contested
         else:
             self._edits.unsendable = self._edited_tracked
 

@@ -21,7 +21,8 @@ from shoal.model.apps.files.project_binds import (
     BindRoot,
     PathKind,
 )
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats.wording import first_names
 
 MAX_ENTRIES = 2_000_000
 _MAX_DEPTH = 198
@@ -81,7 +82,8 @@ def scan_root(
     """List the files of a bind root. Setting `stop` leaves the result incomplete.
 
     Raises:
-        ClusterError: something is unreadable or too large, or a symlink leaves the project.
+        ClusterError: something is unreadable or too large, a symlink leaves the project, or
+            an edit cannot be sent.
     """
     source = Source(label=root.path, path=real_source(project, root.path))
     check_readable(source.path, root.path)
@@ -99,9 +101,14 @@ def scan_root(
     if root.is_written and not scan.git_files:
         scan.is_data_only = not has_history(project.resolve(), source.path)
     if root.is_written and root.sent and scan.kind is not PathKind.MISSING and not is_review:
-        git_files = scan.git_files or ()
-        comparison = Comparison(source, root, git_files, keeps_tracked=scan.is_data_only)
+        comparison = Comparison(source, root, scan.git_files, keeps_tracked=scan.is_data_only)
         scan.edits = comparison.run(stop)
+        if unsendable := sorted(map(source.label_of, scan.edits.unsendable)):
+            raise FailedPrecondition(
+                f"cannot deploy the edit of {first_names(unsendable, 3)}: this folder has no"
+                " Git repository, and lacks other files that Git tracked. Deploy from a clone"
+                " of the repository, or from a complete copy"
+            )
         if scan.edits.tracked:
             scan.git_files, scan.is_data_only = frozenset(scan.edits.tracked), False
     _Walk(scan, stop).run()

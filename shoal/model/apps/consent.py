@@ -44,6 +44,10 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "Files or values that Git does not track are deleted or left out.",
         "The repository cannot bring them back.",
     ),
+    RiskKind.FILE_REPLACED: _stops(
+        "A deploy replaces a bind mount's file that the app has changed too.",
+        "The app runs without its changes, and a rollback does not bring them back.",
+    ),
     RiskKind.DATABASE_VERSION: _stops(
         "A database gets an image that may refuse, convert or misread its files.",
         "A rollback does not convert them back.",

@@ -42,6 +42,7 @@ class RiskKind(StrEnum):
     UNTRACKED_FILES = "untracked-files"
     VALUE_LOST = "value-lost"
     IMAGE_OVERRIDDEN = "image-overridden"
+    FILE_REPLACED = "file-replaced"
     DOMAIN_LOST = "domain-lost"
     LIVE_BEFORE_PROMOTION = "live-before-promotion"
     VARIABLE_REVEALED = "variable-revealed"

@@ -65,6 +65,10 @@ def with_journals(path: str) -> Iterator[str]:
     yield from (main + suffix for suffix in _JOURNALS)
 
 
+def is_single_file_database(path: str) -> bool:
+    return main_file(path).endswith(SINGLE_FILE_SUFFIXES)
+
+
 class Databases:
     """Finds the databases in a set of paths, identified by directory or main file.
 

@@ -5,17 +5,21 @@ import shutil
 import tempfile
 import threading
 from collections.abc import Iterator
+from hashlib import sha256
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from agent.disk import renames
 from agent.volumes.seeding.record import Seed
 from shoal.cli.apps.deploy.bind_file_notices import scan_notices
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.scan import Scan, scan_root
 from shoal.model.apps.files.project_binds import BindRoot
+from shoal.model.apps.files.replacements import Replacements, edit_key
 from shoal.model.apps.files.sent_files import SMALL_FILE_BYTES
+from shoal.model.errors import FailedPrecondition
 from tests.integration.agent.seeded_host import Files, SeededHost, write_files
 from tests.project_files import commit_files, git
 
@@ -31,13 +35,14 @@ class App:
         self.data = self.project / "data"
         self.seed = Seed()
         self.kind = "files"
+        self.accepted = Replacements()
 
     async def start(self, sent: Files, written: Files) -> None:
         write_files(self.data, sent)
         await self.deploy()
         write_files(self.host.root, written)
 
-    async def deploy(self, edits: Files | None = None) -> Scan:
+    async def deploy(self, edits: Files | None = None, *, consents: bool = False) -> Scan:
         write_files(self.data, edits or {})
         root, host = BindRoot(path="./data", volume="data"), self.host
         if "data" in host.volumes:
@@ -52,6 +57,9 @@ class App:
             self.seed = replace(self.seed, tracked=seed.tracked)
         if scan.edits.entries:
             self.seed = host.edited(self.seed, self._read(scan.edits.entries))
+        if consents:
+            self.accepted = Replacements.for_version(1, frozenset(scan.edits.replacements))
+        self.seed = replace(self.seed, replaces=self.accepted.label if consents else "")
         await host.start(self.seed)
         return scan
 
@@ -122,6 +130,7 @@ async def test_binary_file_is_kept_if_the_app_writes_files_like_it(app: App) -> 
 
 
 async def test_file_that_both_changed_is_named_until_it_is_copied(app: App) -> None:
+    commit_files(app.project, {"readme": ""})
     await app.start({"a.conf": "1", "b.conf": "1"}, {"a.conf": "A"})
     assert not (await app.deploy()).edits.conflicts
     for _ in range(2):
@@ -178,7 +187,8 @@ async def test_copy_without_the_repository_updates_tracked_files(app: App) -> No
     await app.deploy({"a": "2"})
     assert app.host.files() == {"a": "2", "b": "1", "log": "A"}
     (app.data / "b").unlink()
-    assert "./data/a: not sent" in next(scan_notices(await app.deploy({"a": "3"})))
+    with pytest.raises(FailedPrecondition, match=r"cannot deploy the edit of \./data/a"):
+        await app.deploy({"a": "3"})
     assert app.host.files() == {"a": "2", "b": "1", "log": "A"}
 
 
@@ -259,3 +269,99 @@ async def test_symlink_in_the_folder_is_not_followed_to_an_edit(app: App) -> Non
     shutil.rmtree(app.data / "d")
     (app.data / "d").symlink_to("../outside")
     assert not (await app.deploy()).edits.entries
+
+
+def contested(scan: Scan) -> list[str]:
+    return [edit.path for edit in scan.edits.report.replacements]
+
+
+async def tracking(app: App, sent: Files, written: Files) -> None:
+    commit_files(app.project, {f"data/{name}": text for name, text in sent.items()})
+    await app.start({}, written)
+
+
+@pytest.mark.parametrize("repository", ["kept", "lost", "none"])
+async def test_consent_replaces_only_the_edited_file_and_keeps_the_apps(
+    app: App, repository: str
+) -> None:
+    sent, written = {"d/a.conf": "1", "b.conf": "1"}, {"d/a.conf": "app's", "b.conf": "B"}
+    await (app.start(sent, written) if repository == "none" else tracking(app, sent, written))
+    if repository == "lost":
+        shutil.rmtree(app.project / ".git")
+    os.chown(app.host.root / "d/a.conf", 70, 71)
+    assert not contested(await app.deploy())
+    scan = await app.deploy({"d/a.conf": "2"})
+    assert (contested(scan), scan.edits.conflicts) == (["d/a.conf"], set())
+    assert app.host.files() == written
+    assert (await app.host.state()).has_skipped_edits
+    await app.deploy(consents=True)
+    copy = app.accepted.copy_of("d/a.conf")
+    assert app.host.files() == {"d/a.conf": "2", copy: "app's", "b.conf": "B"}
+    assert (app.host.root / "d/a.conf").stat().st_uid == 70
+    write_files(app.host.root, {"d/a.conf": "again"})
+    assert not contested(await app.deploy())
+    assert app.host.files() == {"d/a.conf": "again", copy: "app's", "b.conf": "B"}
+
+
+@pytest.mark.parametrize(
+    ("name", "written"),
+    [
+        ("pg/postgresql.conf", {"pg/PG_VERSION": "17", "pg/postgresql.conf": "A"}),
+        ("app.db", {"app.db": "A"}),
+        ("store", {"store": "SQLite format 3\0"}),
+    ],
+)
+async def test_file_of_a_database_is_never_replaced(
+    app: App, name: str, written: Files
+) -> None:
+    await tracking(app, {name: "1"}, written)
+    assert not contested(await app.deploy({name: "2"}))
+    key = edit_key(name, sha256(b"1").hexdigest(), sha256(b"2").hexdigest())
+    label = Replacements.for_version(1, frozenset({key})).label
+    await app.host.start(replace(app.seed, replaces=label))
+    assert app.host.files() == written
+
+
+async def test_consent_covers_a_file_that_the_app_created_or_deleted(app: App) -> None:
+    await tracking(app, {"gone": "1"}, {"own/config.yml": "A", "own/same.yml": "S"})
+    (app.host.root / "gone").unlink()
+    files = {"gone": "2", "own/config.yml": "2", "own/same.yml": "S"}
+    commit_files(app.project, {f"data/{name}": text for name, text in files.items()})
+    assert contested(await app.deploy(consents=True)) == ["gone", "own/config.yml"]
+    assert app.host.files() == files | {app.accepted.copy_of("own/config.yml"): "A"}
+
+
+async def test_fetched_version_of_the_app_is_no_edit_after_its_next_write(app: App) -> None:
+    await tracking(app, {"a": "1", "b": "1"}, {"a": "A"})
+    assert not contested(await app.deploy({"a": "A"}))
+    write_files(app.host.root, {"a": "B"})
+    for text in "23":
+        scan = await app.deploy({"b": text})
+        assert (contested(scan), scan.edits.conflicts) == ([], set())
+    assert app.host.files() == {"a": "B", "b": "3"}
+
+
+async def test_used_consent_does_not_overwrite_the_apps_copy(app: App) -> None:
+    await tracking(app, {"a": "1"}, {"a": "A"})
+    first = app.seed
+    await app.deploy({"a": "2"}, consents=True)
+    await app.host.start(first)
+    write_files(app.host.root, {"a": "B"})
+    await app.host.start(app.seed)
+    assert app.host.files() == {"a": "B", app.accepted.copy_of("a"): "A"}
+
+
+async def test_interrupted_replacement_is_completed(
+    app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def crash(*_: object, **__: object) -> None:
+        raise RuntimeError
+
+    await tracking(app, {"a": "1"}, {"a": "A"})
+    monkeypatch.setattr(renames, "exchange", crash)
+    with pytest.raises(RuntimeError):
+        await app.deploy({"a": "2"}, consents=True)
+    monkeypatch.undo()
+    app.host.restart()
+    await app.host.start(app.seed)
+    assert app.host.files() == {"a": "2", app.accepted.copy_of("a"): "A"}

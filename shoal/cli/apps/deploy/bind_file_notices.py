@@ -40,11 +40,6 @@ def scan_notices(scan: Scan) -> Iterator[str]:
             f" folder no longer has stay there: {_labels(scan, removed)}. To delete them, use"
             " shoal exec"
         )
-    if unsendable := scan.edits.unsendable:
-        yield (
-            f"{_labels(scan, unsendable)}: not sent, because this folder has no Git repository"
-            " and lacks other files that Git tracked. Deploy from a complete copy"
-        )
     if scan.special:
         names = _first([source.label_of(name) for name in scan.special])
         yield f"{source.label}: sockets, FIFOs and devices are not copied: {names}"

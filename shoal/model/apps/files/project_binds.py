@@ -40,7 +40,10 @@ UNTRACKED_LABEL = "io.shoal.bind.untracked"
 """Mount label that Shoal sets (`IMAGE`): The image with a project path's untracked files."""
 EDITS_LABEL = "io.shoal.bind.edits"
 """Mount label that Shoal sets (`IMAGE`): The image with a project path's edited files."""
-SEED_LABELS = (TRACKED_LABEL, UNTRACKED_LABEL, EDITS_LABEL)
+REPLACES_LABEL = "io.shoal.bind.replaces"
+"""Mount label that Shoal sets (`KEYS`): The edits that may replace the app's files."""
+_IMAGE_LABELS = (TRACKED_LABEL, UNTRACKED_LABEL, EDITS_LABEL)
+SEED_LABELS = (*_IMAGE_LABELS, REPLACES_LABEL)
 
 _FILES_REPOSITORY = "shoal.invalid/files"
 _DATA_REPOSITORY = "shoal.invalid/data"
@@ -136,6 +139,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
         changed: a sample of the seeded files that the app has changed or deleted.
         left_out: a sample of the files that the last seeding skipped, to keep the app's
             versions.
+        has_skipped_edits: `left_out` is from a release that can replace the app's files.
         sent: only with `?files=1`, for a written volume that has a seed record.
     """
 
@@ -146,6 +150,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
     changed_count: int = 0
     left_out: tuple[str, ...] = ()
     left_out_count: int = 0
+    has_skipped_edits: bool = False
     sent: SentFiles | None = None
 
 
@@ -185,6 +190,12 @@ def is_data_image(image: str) -> bool:
 
 def seed_images(mount: Mount) -> Iterator[str]:
     """Yield the images from which a mount's volume is seeded, the tracked files first."""
+    labels = mount.volume_options.labels if mount.volume_options is not None else {}
+    yield from (labels[name] for name in _IMAGE_LABELS if labels.get(name))
+
+
+def seed_labels(mount: Mount) -> Iterator[str]:
+    """Yield all values that decide what a seeding writes to a mount's volume."""
     labels = mount.volume_options.labels if mount.volume_options is not None else {}
     yield from (labels[name] for name in SEED_LABELS if labels.get(name))
 

@@ -10,6 +10,11 @@ from shoal.model.formats.json_names import SwarmJSON
 SMALL_FILE_BYTES = 1 << 20
 """Up to this size, a file is cheap enough to read at every deploy."""
 SNIFFED_BYTES = 8192
+_SETTINGS_SUFFIXES = (
+    *(".cfg", ".cnf", ".conf", ".config", ".env", ".hcl", ".ini", ".properties", ".toml"),
+    *(".yaml", ".yml", "Caddyfile", ".htaccess"),
+)
+_SETTINGS_WORDS = ("config", "settings")
 
 
 class SentFile(SwarmJSON, frozen=True, kw_only=True):
@@ -20,6 +25,7 @@ class SentFile(SwarmJSON, frozen=True, kw_only=True):
         modified: its modification time in the volume, in seconds.
         is_changed: the app has changed or deleted it.
         present: the digest of the app's version, if that is small.
+        is_replaceable: the app's version is missing, or is text and no part of a database.
     """
 
     path: str
@@ -29,6 +35,8 @@ class SentFile(SwarmJSON, frozen=True, kw_only=True):
     is_tracked: bool = False
     is_changed: bool = False
     present: str = ""
+    is_replaceable: bool = False
+    is_deleted: bool = False
 
 
 class SentFiles(SwarmJSON, frozen=True, kw_only=True):
@@ -38,12 +46,16 @@ class SentFiles(SwarmJSON, frozen=True, kw_only=True):
         app_groups: each `group_of` in which the app has created, changed or deleted a file.
         crowded: directories with too many entries to tell; all their groups are the app's.
         is_partial: there are more files than these.
+        created: settings that the app has created, so they have no `digest`.
+        matched: the `edit_key` of each file that equalled the app's when it was deployed.
     """
 
     files: tuple[SentFile, ...] = ()
     app_groups: frozenset[str] = frozenset()
     crowded: frozenset[str] = frozenset()
     is_partial: bool = False
+    created: tuple[SentFile, ...] = ()
+    matched: frozenset[str] = frozenset()
 
 
 class FileNames(SwarmJSON, frozen=True, kw_only=True):
@@ -53,17 +65,27 @@ class FileNames(SwarmJSON, frozen=True, kw_only=True):
     count: int = 0
 
 
+class Replacement(SwarmJSON, frozen=True, kw_only=True):
+    """An edit of a file that the app has changed too, or deleted. `key` is its `edit_key`."""
+
+    path: str
+    key: str
+    is_deleted: bool = False
+
+
 class EditReport(SwarmJSON, frozen=True, kw_only=True):
     """How the client's folder differs from `SentFiles`.
 
     Attributes:
         replaced, added: the untracked files that the deploy writes.
         conflicts: edited files that are not sent, to keep what the app wrote.
+        replacements: edited files that take the place of the app's, if the owner consents.
     """
 
     replaced: FileNames = FileNames()
     added: FileNames = FileNames()
     conflicts: FileNames = FileNames()
+    replacements: tuple[Replacement, ...] = ()
 
 
 def group_of(path: str) -> str:
@@ -73,6 +95,16 @@ def group_of(path: str) -> str:
     ('conf.d/*.conf', '*')
     """
     return posixpath.join(posixpath.dirname(path), f"*{posixpath.splitext(path)[1]}")
+
+
+def is_settings(path: str) -> bool:
+    """Whether a file's name suggests settings, as opposed to data.
+
+    >>> is_settings("app/settings.json"), is_settings("config/orders.json")
+    (True, False)
+    """
+    name = posixpath.basename(path)
+    return name.endswith(_SETTINGS_SUFFIXES) or name.partition(".")[0] in _SETTINGS_WORDS
 
 
 def is_text(start: bytes) -> bool:

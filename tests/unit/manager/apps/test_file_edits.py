@@ -2,16 +2,20 @@
 
 from unittest.mock import AsyncMock, patch
 
+import pytest
 from msgspec.structs import replace
 
 from manager.admission.deployer_write_checks import StoreLimits
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.apps.volumes.bind_mounts import Images
 from shoal.model.apps.files.project_binds import (
     MAX_KEPT_UNTRACKED_BYTES,
     content_digest,
     file_images,
 )
-from shoal.model.apps.files.sent_files import EditReport, FileNames, SentFiles
+from shoal.model.apps.files.replacements import Replacements
+from shoal.model.apps.files.sent_files import EditReport, FileNames, Replacement, SentFiles
+from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding
 
@@ -73,15 +77,15 @@ async def test_file_that_was_left_out_is_named_again(shop: AppCluster) -> None:
 
 
 @simulated
-async def test_write_after_the_scan_is_a_warning(shop: AppCluster) -> None:
+async def test_write_after_the_scan_stops_the_deploy(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./config": Local(untracked="1")}
     await app.deploy(CONFIG)
     app.folder = {"./config": Local(untracked="2")}
     request = await app.request(CONFIG, upload=True)
     app.write_to("shop_config")
-    assert not (await app.send(request)).changed
-    assert "warning: ./config: its untracked files were not sent" in shop.notices
+    with pytest.raises(InvalidArgument, match=r"has just written .*: deploy again"):
+        await app.send(request)
 
 
 @simulated
@@ -120,3 +124,49 @@ async def test_silent_node_is_named_as_the_reason(shop: AppCluster) -> None:
     app = await written(shop)
     app.states["shop_config"] = None
     assert (await app.roots(CONFIG))["./config"].why_unlisted == "no response from w1"
+
+
+def contested(tracked: str, key: str = "0" * 12) -> dict[str, Local]:
+    edit = Replacement(path="app.conf", key=key)
+    return {"./config": Local(tracked, report=EditReport(replacements=(edit,)))}
+
+
+@simulated
+async def test_edit_of_a_file_that_the_app_changed_needs_consent_once(shop: AppCluster) -> None:
+    app = await written(shop)
+    before, app.folder = app.mounts("web"), contested("edited")
+    with pytest.raises(UnconfirmedRisks) as refusal:
+        await app.deploy(CONFIG, confirmed=())
+    (risk,) = refusal.value.risks
+    assert app.mounts("web") == before
+    await app.deploy(CONFIG, confirmed=("file-replaced",))
+    accepted = Replacements.of_label(Images.of(app.mounts("web")["/etc/app"]).replaces)
+    assert accepted.keys == {"0" * 12}
+    assert "replaces ./config/app.conf in volume shop_config" in risk.message
+    assert accepted.copy_of("app.conf") in risk.message
+    for app.folder in (contested("edited"), {"./config": Local("edited")}):
+        assert not (await app.deploy(CONFIG, confirmed=())).changed
+    app.folder = {"./config": Local("later")}
+    await app.deploy(CONFIG, confirmed=())
+    assert not Images.of(app.mounts("web")["/etc/app"]).replaces
+
+
+@simulated
+async def test_skipped_edit_stops_an_unchanged_deploy_unless_it_predates_the_upgrade(
+    shop: AppCluster,
+) -> None:
+    app = await written(shop)
+    app.folder = contested("tracked")
+    assert not (await app.deploy(CONFIG, confirmed=())).changed
+    assert "warning: ./config/app.conf: not sent" in shop.notices
+    app.write_to("shop_config", sent=SentFiles(), has_skipped_edits=True)
+    assert [risk.kind for risk in (await app.plan(CONFIG)).risks] == ["file-replaced"]
+    assert (await app.deploy(CONFIG, confirmed=("file-replaced",))).changed
+
+
+@simulated
+async def test_invalid_key_of_an_edit_is_refused(shop: AppCluster) -> None:
+    app = await written(shop)
+    app.folder = contested("edited", key="../x")
+    with pytest.raises(InvalidArgument, match="invalid list of files"):
+        await app.plan(CONFIG)

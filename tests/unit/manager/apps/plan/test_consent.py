@@ -35,6 +35,7 @@ STOPS = {
     RiskKind.VOLUME_DETACHED: True,
     RiskKind.OUTSIDE_VOLUMES: True,
     RiskKind.UNTRACKED_FILES: True,
+    RiskKind.FILE_REPLACED: True,
     RiskKind.DATABASE_VERSION: True,
     RiskKind.DATABASE_PASSWORD: True,
     RiskKind.DATABASE_PORT: True,

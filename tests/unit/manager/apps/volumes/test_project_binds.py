@@ -85,7 +85,8 @@ async def test_untracked_files_warn_once_and_never_overwrite_data(shop: AppClust
     app.folder = {"./data": Local(untracked="newer")}
     stale = await app.request(DATA, upload=True)
     app.write_to("shop_data")
-    assert not (await app.send(stale)).changed
+    with pytest.raises(InvalidArgument, match="deploy again"):
+        await app.send(stale)
     assert not (await app.deploy(DATA)).changed
     app.folder = {}
     assert not (await app.deploy(DATA)).changed
