@@ -13,6 +13,7 @@ from manager.apps.commands.request_values import stored_value_notices, with_stor
 from manager.apps.commands.scale import ScaleWatch
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.desired_state.app_records import AppRecords
+from manager.apps.files.served_files import newly_served
 from manager.apps.history.adoption import adopted_history
 from manager.apps.history.edits_outside_files import recording_edits
 from manager.apps.history.git_deploys import check_wanted
@@ -142,6 +143,9 @@ class Deployer:
             sources=dict.fromkeys(intent.app.services, source),
             previous_origin=self._origin(app),
             moved_from=frozenset(request.moved_from),
+            newly_served=await newly_served(
+                self._memory, self._ask_agent, app, request.sensitive_files or ()
+            ),
             binds=binds,
             ingress_login=self._operations.ingress.needed_login(request.credentials),
         )
@@ -386,7 +390,7 @@ class Deployer:
     async def _record(self, intent: Intent, plan: DeployPlan) -> None:
         records = AppRecords(self._operations, self._clock, intent.app.name)
         if isinstance(intent, Deploy) and intent.origin is not None:
-            await records.set_origin(intent.origin)
+            await records.set_origin(intent.origin, intent.sensitive_files)
         if isinstance(intent, Deploy):
             await records.rebalance(intent.app.services.keys())
             await records.pin_written_volumes()

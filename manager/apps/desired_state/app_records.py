@@ -66,8 +66,12 @@ class AppRecords:
 
         await self.write(decide)
 
-    async def set_origin(self, origin: ProjectOrigin) -> None:
-        await self.write(lambda: self._editing(AppOrigin, origin=origin))
+    async def set_origin(
+        self, origin: ProjectOrigin, sensitive: tuple[str, ...] | None
+    ) -> None:
+        await self.write(
+            lambda: self._editing(AppOrigin, origin=origin, sensitive_files=sensitive)
+        )
 
     async def rebalance(self, services: Collection[str]) -> None:
         """Let these services be rebalanced by default, and forget those that are gone."""

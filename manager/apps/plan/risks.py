@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from manager.apps.files.served_files import serving_risks
 from manager.apps.history.edits_outside_files import edits_of, undone_edits
 from manager.apps.history.versions import running_rollout, stored_versions
 from manager.apps.intents.kinds import Deploy, Restore, Scale
@@ -45,6 +46,7 @@ def deploy_risks(
         risks += _other_project(view, deploy) if changing or deploy.is_unbuilt else ()
         risks += rename_risks(view, deploy, [step.spec for step in steps])
         risks += deploy.binds.risks
+        risks += serving_risks(deploy.newly_served)
         released = deploy.binds.released
         risks += orphan_risks(view, deploy.orphans, steps)
     risks += second_writer_risks(view, target.app.name, steps)

@@ -98,6 +98,10 @@ def implied_project(found: Discovered) -> Project:
     )
 
 
+def is_static_site(project: Project) -> bool:
+    return project.is_implied and "dockerfile_inline" in project.services[SERVICE]["build"]
+
+
 def with_fallback_server(project: Project, failed_step: str) -> Project | None:
     """Switch a static site to the fallback server if the default image failed."""
     service = project.services[SERVICE] if project.is_implied else {"build": {}}

@@ -68,6 +68,10 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "An app first gets an override file that Git ignores, and that `-f` does not name.",
         "Settings for development can open ports and turn off passwords.",
     ),
+    RiskKind.FILE_SERVED: _stops(
+        "A static site first serves a file such as `dump.sql` or `credentials.json`.",
+        "Every visitor can download it.",
+    ),
     RiskKind.MIGRATION_ENDED: _stops(
         "A task ends that may be importing or migrating data.",
         "The data can stay incomplete.",

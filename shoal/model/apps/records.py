@@ -57,11 +57,15 @@ class VersionNote(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class AppOrigin(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The project of an app's last `shoal deploy`, keyed by app name."""
+    """The project of an app's last `shoal deploy`, keyed by app name.
+
+    `sensitive_files` are those of its `DeployRequest`.
+    """
 
     table = "app-origin"
 
     origin: ProjectOrigin
+    sensitive_files: tuple[str, ...] | None = None
 
 
 class ManualEdit(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -35,6 +35,7 @@ class RiskKind(StrEnum):
     DATABASE_PORT = "database-port"
     OWN_TRAEFIK = "own-traefik"
     IGNORED_OVERRIDE = "ignored-override"
+    FILE_SERVED = "file-served"
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"

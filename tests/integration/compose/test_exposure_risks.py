@@ -1,4 +1,4 @@
-"""Deploys that would open a database's port, or use an override file that Git ignores."""
+"""Deploys that would open a database's port, use an ignored override, or serve secrets."""
 
 import subprocess
 from pathlib import Path
@@ -7,12 +7,16 @@ from typing import Any
 
 import pytest
 
+from manager.apps.commands.deployer import Deployer
+from manager.store.codec import encode
+from shoal.cli.apps.deploy.site_files import sensitive_files
 from shoal.cli.compose.origin import ignored_overrides
 from shoal.cli.compose.project import Project
+from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.apps.risks import RiskKind
 from tests.project_files import project_of
-from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 
 OVERRIDE = "compose.override.yaml"
 FILES = {
@@ -85,5 +89,46 @@ def test_only_an_unnamed_override_that_git_ignores_is_reported(
     tmp_path: Path, ignored: str, files: tuple[str, ...], expected: tuple[str, ...]
 ) -> None:
     subprocess.run(["git", "init", "-q", str(tmp_path)], check=True)
-    project = project_of(tmp_path, FILES | {".gitignore": ignored}, name=APP, files=files)
-    assert ignored_overrides(project.directory, project.found_files) == expected
+    found = project_of(tmp_path, FILES | {".gitignore": ignored}, name=APP, files=files)
+    assert ignored_overrides(found.directory, found.found_files) == expected
+
+
+def test_static_site_lists_the_sensitive_files_that_its_image_gets(tmp_path: Path) -> None:
+    sensitive = ("DUMP.SQL.gz", "a/credentials.json", "app.sqlite3-wal", "wp-config.php")
+    others = ("index.html", "jquery.sqlite.js", "a/Thumbs.db", "x.sql/index.html", "data.json")
+    unsent = ("old/dump.sql", ".cache/a.db", "node_modules/a/credentials.json")
+    files = dict.fromkeys((*sensitive, *others, *unsent), "") | {".dockerignore": "old"}
+    assert sensitive_files(project_of(tmp_path, files)) == sensitive
+    assert sensitive_files(project_of(tmp_path, {"Dockerfile": "FROM web"})) is None
+
+
+def site(*files: str) -> dict[str, Any]:
+    return {"origin": ProjectOrigin(directory="/shop"), "sensitive_files": files}
+
+
+@simulated
+async def test_sensitive_file_of_a_site_needs_consent_once(shop: AppCluster) -> None:
+    web = project(web="web")
+    (risk,) = await shop.unconfirmed_risks(web, confirmed=(), **site("a.sql"))
+    assert risk.kind == RiskKind.FILE_SERVED
+    await shop.deploy(web, confirmed=(risk.id,), **site("a.sql"))
+    assert not await shop.risks(web, **site("a.sql"))
+    (message,) = await shop.risks(web, **site("a.sql", "b.sql"))
+    assert "download b.sql, which" in message
+    await shop.deploy(web, confirmed=(), **site())
+    assert await shop.risks(web, **site("a.sql"))
+
+
+@simulated
+async def test_file_that_a_site_served_at_the_upgrade_needs_no_consent(
+    shop: AppCluster,
+) -> None:
+    async def answer(node, path: str, headers) -> tuple[int, bytes]:
+        if path.endswith("/files?path=%2Fsite%2Fdb"):
+            return 200, encode({"Entries": [{"name": "a.sql"}], "Truncated": False})
+        return await shop.answer(node, path, headers)
+
+    await shop.deploy(project(web="web"), origin=ProjectOrigin(directory="/shop"))
+    deployer = Deployer(shop.manager.operations, shop.manager.clock, answer)
+    request = DeployRequest(document=project(web="web"), **site("db/a.sql", "db/b.sql"))
+    assert (await deployer.project(APP, request)).newly_served == ("db/b.sql",)

@@ -8,6 +8,7 @@ import msgspec
 
 from shoal.cli.apps.deploy.options import DeployOptions
 from shoal.cli.apps.deploy.renamed_folder import with_moved_apps
+from shoal.cli.apps.deploy.site_files import sensitive_files
 from shoal.cli.apps.registry_logins import credentials_for, credentials_for_domain
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
@@ -88,6 +89,7 @@ async def deploy_request(
         timeout=options.timeout,
         canary=options.canary,
         origin=await asyncio.to_thread(project_origin, project.directory),
+        sensitive_files=await asyncio.to_thread(sensitive_files, project),
         commit=await asyncio.to_thread(project_commit, project.directory),
         ignored_overrides=await asyncio.to_thread(
             ignored_overrides, project.directory, project.found_files

@@ -42,6 +42,8 @@ from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
 
 _WaitSeconds = Annotated[int, Meta(ge=0, le=10**10)]
+MAX_SENSITIVE_FILES = 1000
+_SensitiveFiles = Annotated[tuple[str, ...], Meta(max_length=MAX_SENSITIVE_FILES)]
 API_VERSION = "v1"
 
 KEEP_ALIVE_SECONDS = 10.0
@@ -86,6 +88,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         binds: the local contents of each bind source in the project folder, by path.
         ignored_overrides: the merged files that Git ignores, and that the user has not named.
         overridden: the stored variables for which the client's shell has another value.
+        sensitive_files: a static site's files whose names suggest data or credentials.
         commit: the checked-out commit, for the history.
         request_id: chosen by the client. A request with the ID of an earlier one only follows
             that one's rollout, so it is safe to send again after a lost connection.
@@ -119,6 +122,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     ignored_overrides: tuple[str, ...] = ()
     overridden: tuple[str, ...] = ()
+    sensitive_files: _SensitiveFiles | None = None
     commit: Commit | None = None
     canary: CanaryOptions = CanaryOptions()
     request_id: str = ""

@@ -41,6 +41,7 @@ STOPS = {
     RiskKind.DATABASE_PORT: True,
     RiskKind.OWN_TRAEFIK: True,
     RiskKind.IGNORED_OVERRIDE: True,
+    RiskKind.FILE_SERVED: True,
     RiskKind.MIGRATION_ENDED: True,
     RiskKind.JOB_STOPPED: True,
     RiskKind.OTHER_PROJECT: True,
