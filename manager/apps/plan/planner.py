@@ -494,5 +494,7 @@ class Planner:
         deploy = self._target.deploy
         binds = deploy.binds if deploy else ConvertedBinds()
         self._apply(
-            *record_changes(self._draft, app, binds.volumes, binds.admin_images, self._now)
+            *record_changes(
+                self._draft, app, binds.volumes, binds.admin_images, self._now, binds.written
+            )
         )

@@ -83,12 +83,18 @@ def admin_images(view: View, app: str) -> tuple[str, ...]:
     return record.admin_images if record is not None else ()
 
 
+def written_volumes(view: View, app: str) -> tuple[str, ...]:
+    record = view.keyed(AppBinds, app)
+    return record.written if record is not None else ()
+
+
 def record_changes(
     view: View,
     app: str,
     volumes: Mapping[str, BindVolume],
     uploaded_by_admin: Iterable[str],
     now: datetime,
+    written: tuple[str, ...] | None = None,
 ) -> Iterator[Change]:
     """Yield the change that updates an app's bind record and prunes unused entries."""
     stored = view.keyed(AppBinds, app)
@@ -105,8 +111,10 @@ def record_changes(
     }
     images = tuple(sorted(in_use & {*admin_images(view, app), *uploaded_by_admin}))
     if kept or volumes or images:
+        written = written_volumes(view, app) if written is None else written
+        volumes = {**kept, **volumes}
         yield from edit(
-            view, AppBinds, app, now, volumes={**kept, **volumes}, admin_images=images
+            view, AppBinds, app, now, volumes=volumes, admin_images=images, written=written
         )
     else:
         yield from delete(view, AppBinds, app)

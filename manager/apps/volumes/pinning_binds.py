@@ -8,8 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_layout import overlap
+from manager.apps.volumes.bind_mounts import seeds_of
 from manager.apps.volumes.bind_volumes import bind_volumes, nodes_with
 from manager.apps.volumes.seed_states import VolumeState
+from manager.apps.volumes.writable_bind_advice import is_data_file
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.view import View, primary_of
 from shoal.model.apps.files.bind_records import BindVolume
@@ -102,17 +104,29 @@ def _has_copy(spec: ServiceSpec, bind: ProjectBind) -> bool:
 
 
 def leaving_risks(
-    current: Iterable[ServiceSpec], path: str, volume: str, state: VolumeState
+    current: Iterable[ServiceSpec],
+    path: str,
+    volume: str,
+    state: VolumeState,
+    *,
+    is_written: bool,
 ) -> Iterator[RiskyChange]:
-    """Yield the risk of leaving a volume on a node that is down."""
+    """Yield the risk of leaving a volume on a node that is down.
+
+    With `:ro` the owner says that the app only reads, and removing it undoes the change. So
+    the deploy stops only if the volume is known to have files that the project lacks.
+    """
     if (writer := next((spec for spec in current if can_write(spec, path)), None)) is not None:
+        seed = seeds_of([writer])[volume]
+        has_data = is_written or is_data_file(path) or is_data_image(seed.untracked)
+        has_data = has_data or not (seed.tracked or seed.untracked)
+        lost = "the app's data" if has_data else "anything that the app wrote to them"
         text = (
             f"{path} now comes from the project, read-only. Volume {volume} stays on"
             f" {', '.join(state.silent)}, which is down, with the files of earlier deploys and"
-            " anything that the app wrote to them. To use it again, remove :ro once the node"
-            " is back"
+            f" {lost}. To use it again, remove :ro once the node is back"
         )
-        yield service_risk(RiskKind.VOLUME_DETACHED, writer, text)
+        yield service_risk(RiskKind.VOLUME_DETACHED, writer, text, only_tells=not has_data)
 
 
 def left_warnings(path: str, volume: str, state: VolumeState) -> Iterator[str]:

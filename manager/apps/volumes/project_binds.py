@@ -20,7 +20,12 @@ from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages
 from manager.apps.volumes.bind_layout import Layout, layout_of
 from manager.apps.volumes.bind_mounts import BindMounts, Images, seeds_of
-from manager.apps.volumes.bind_volumes import bind_volumes, known_volumes, taken_names
+from manager.apps.volumes.bind_volumes import (
+    bind_volumes,
+    known_volumes,
+    taken_names,
+    written_volumes,
+)
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.folder_sources import (
     Document,
@@ -132,6 +137,7 @@ class ProjectBinds:
         outcome = ConvertedBinds(
             volumes=volumes,
             admin_images=() if caller_is_limited() else tuple(filter(None, uploads)),
+            written=self._written(),
             not_uploaded=tuple(path for path, root in roots.items() if root.lacks_upload),
             released=frozenset(
                 volume.name
@@ -158,6 +164,15 @@ class ProjectBinds:
         )
         for path, volume in self._left.items():
             yield from pinning_binds.left_warnings(path, volume, self._states[volume])
+
+    def _written(self) -> tuple[str, ...]:
+        """Return the volumes that the app has written to, as far as any deploy has seen."""
+        before = written_volumes(self._view, self._app)
+        return tuple(
+            name
+            for name, state in sorted(self._states.items())
+            if state.is_written or (state.silent and name in before)
+        )
 
     def _chosen(self, app: AppSpec) -> dict[str, AppService]:
         keys = chosen_services(app, self._request)
@@ -272,7 +287,9 @@ class ProjectBinds:
             yield from file_edits.replacement_risks(root)
         for path, name in self._left.items():
             specs = self._current.values()
-            yield from pinning_binds.leaving_risks(specs, path, name, self._states[name])
+            yield from pinning_binds.leaving_risks(
+                specs, path, name, self._states[name], is_written=name in self._written()
+            )
         former = {
             volume.name: path
             for path, volume in self._known.items()

@@ -21,9 +21,11 @@ class AppBinds(KeyedObject, frozen=True, kw_only=True, gc=False):
         volumes: by path in the project.
         admin_images: the file images that admins have uploaded. The content digest in an
             image's name is not verified, so privileged services reuse only these.
+        written: the names of the volumes in which a deploy has found writes of the app.
     """
 
     table = "app-binds"
 
     volumes: Mapping[str, BindVolume] = msgspec.field(default_factory=dict)
     admin_images: tuple[str, ...] = ()
+    written: tuple[str, ...] = ()

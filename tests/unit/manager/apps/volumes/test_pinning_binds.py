@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.monitoring.problems.volumes import volume_actions
 from shoal.model.apps.files.project_binds import PathKind
 from shoal.model.changes import Update
@@ -86,7 +87,7 @@ async def test_outage_advises_read_only_which_works_and_keeps_the_volumes(
     risks = (await app.plan(web(":ro"), files=FILES)).risks
     assert [risk.kind for risk in risks] == ["volume-detached"] * 2
     assert "Volume shop_site.conf stays on w1" in risks[1].message
-    assert (await app.deploy(web(":ro"), files=FILES)).succeeded
+    assert (await app.deploy(web(":ro"), files=FILES, confirmed=())).succeeded
     assert app.sources("web") == {"/conf.d": "image:ro"}
     assert not (await app.deploy(web(":ro"), files=FILES)).changed
 
@@ -97,6 +98,22 @@ async def test_outage_advises_read_only_which_works_and_keeps_the_volumes(
     assert "warning: ./site.conf: volume shop_site.conf on w1 has what the app" in shop.notices
     await app.deploy(web())
     assert app.sources("web")["/conf.d"] == "shop_conf.d"
+
+
+@simulated
+async def test_read_only_needs_consent_if_a_deploy_has_seen_the_apps_files(
+    shop: AppCluster,
+) -> None:
+    app = await on_worker(shop)
+    app.write_to("shop_conf.d")
+    assert not (await app.deploy(web())).changed
+    await set_worker(shop, NodeState.DOWN)
+    await app.deploy(web())
+    with pytest.raises(UnconfirmedRisks) as refusal:
+        await app.deploy(web(":ro"), files=FILES, confirmed=())
+    (risk,) = refusal.value.risks
+    assert "Volume shop_conf.d stays on w1" in risk.message
+    assert "the app's data" in risk.message
 
 
 @simulated
