@@ -30,7 +30,7 @@ from agent.volumes.seeding.record import (
 )
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, entry_of, times_of
-from agent.volumes.seeding.sent_files import MAX_LISTED_FILES, SentListing
+from agent.volumes.seeding.sent_files import MAX_LISTED_FILES, SentListing, untracked_files
 from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
 from shoal.common.linux.libc import sync_file_system
@@ -244,6 +244,8 @@ class SeededVolume:
                 _log.warning("seed record not saved", path=str(self._root), reason=str(error))
         changed = changed_files(current, found)
         state = replace(_state_of(current.summary), sent=sent)
+        if with_files and not current.summary.is_written:
+            state = replace(state, untracked=untracked_files(current))
         return replace(state, changed=_first_names(changed), changed_count=len(changed))
 
     def recorded_state(self) -> SeedState:

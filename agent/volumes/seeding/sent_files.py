@@ -3,6 +3,7 @@
 import os
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator
+from heapq import nsmallest
 from itertools import islice
 from pathlib import Path
 
@@ -40,6 +41,16 @@ from shoal.model.volumes.database_files import Databases, is_single_file_databas
 MAX_LISTED_FILES = 20_000
 _MAX_FOREIGN_NAMES = 1000
 _MAX_SEARCHED_DIRECTORIES, _MAX_CREATED_FILES = 50, 200
+
+
+def untracked_files(record: Record) -> tuple[str, ...]:
+    """Return the uppermost of the seeded files that Git does not track."""
+    paths = (
+        path
+        for path, entry in record.files.items()
+        if not entry.is_tracked and entry.kind is not Kind.DIRECTORY and path.isprintable()
+    )
+    return tuple(nsmallest(MAX_LISTED_FILES, paths, lambda path: (path.count("/"), path)))
 
 
 class SentListing:

@@ -33,6 +33,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
         is_known: an earlier deploy has given the path this volume.
         was_writable: one of the services that mount it can write to it now.
         leaves_volume: it becomes read-only now, while the node of its volume is down.
+        has_copy: one of those services now has it as an image or a config.
         current: the images that services use for it now; None if none mounts it.
         reusable: images by content digest.
         local: the client's scan of the path; None if it sent none.
@@ -47,6 +48,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     is_writable: bool = False
     was_writable: bool = False
     leaves_volume: bool = False
+    has_copy: bool = False
     must_exist: bool = False
     current: Images | None = None
     reusable: Mapping[str, str] = msgspec.field(default_factory=dict)
@@ -61,6 +63,12 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     def keeps_data(self) -> bool:
         """Whether the volume may hold app data, and so gets untracked files only as edits."""
         return self.state.may_be_written or (self.local is not None and self.local.is_written)
+
+    @property
+    def may_lose_untracked(self) -> bool:
+        """Whether the volume has untracked files, which a deploy can still delete."""
+        has_untracked = any(len(copy.applied) > 1 for copy in self.state.copies.values())
+        return has_untracked and not self.state.may_be_written
 
     @property
     def wanted_volume(self) -> BindVolume | None:

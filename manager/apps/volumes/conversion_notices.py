@@ -9,7 +9,12 @@ from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.apps.volumes.writable_bind_advice import is_data_file
 from manager.state.view import View
-from shoal.model.apps.files.project_binds import Content, PathKind, is_data_image
+from shoal.model.apps.files.project_binds import (
+    Content,
+    PathKind,
+    content_digest,
+    is_data_image,
+)
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, mounts_in
@@ -131,9 +136,19 @@ def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str
             )
 
 
-def root_risks(root: Root) -> Iterator[RiskyChange]:
-    """Yield warnings about unexpected data in the volume that backs a path."""
+def root_risks(root: Root, *, is_other_folder: bool) -> Iterator[RiskyChange]:
+    """Yield the risks of unexpected or missing files at a path.
+
+    `is_other_folder`: the app was last deployed from another directory.
+    """
     if root.volume is None:
+        if _is_emptied(root):
+            text = (
+                f"{root.path} does not exist in this folder, so the service would get an empty"
+                " directory instead of what it has now. Deploy from the folder that has it, or"
+                " create the directory if it is meant to be empty"
+            )
+            yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
         return
     name = root.volume.name
     if not root.is_known and root.state.is_written:
@@ -144,10 +159,37 @@ def root_risks(root: Root) -> Iterator[RiskyChange]:
             " folder, rename it and its bind"
         )
         yield service_risk(RiskKind.VOLUME_SHARED, root.service, text)
-    if not root.keeps_data and (text := _untracked_risk(root, name)):
+    if root.keeps_data:
+        return
+    if text := _deletion_risk(root, name, is_other_folder=is_other_folder):
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+    elif text := _untracked_risk(root, name):
         # Files that the folder has are what the owner deploys. Only their absence stops.
         has_files = root.untracked is not None and bool(root.untracked.files)
-        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text, only_tells=has_files)
+        is_meant = has_files or (root.local is not None and root.local.report.has_others)
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text, only_tells=is_meant)
+
+
+def _is_emptied(root: Root) -> bool:
+    """Whether a read-only path that has reached the services is missing now."""
+    if not (root.is_missing and root.has_copy and root.tracked):
+        return False
+    return root.tracked.digest != content_digest((root.current or Images()).tracked)
+
+
+def _deletion_risk(root: Root, volume: str, *, is_other_folder: bool) -> str:
+    """Name the untracked files that the folder lacks, unless the owner has deleted them."""
+    if root.local is None or not (report := root.local.report).missing.first:
+        return ""
+    keeps_all = root.untracked is None and is_data_image((root.current or Images()).untracked)
+    if keeps_all or root.images == root.current or (report.has_others and not is_other_folder):
+        return ""
+    paths = [f"{root.path}/{name}" for name in report.missing.first]
+    return (
+        f"the deploy deletes {first_names(paths, _NAMED, report.missing.count)} from volume"
+        f" {volume}, because Git does not track that and this folder lacks it. To keep the"
+        " files, deploy from the folder that has them, or fetch them with `shoal cp`"
+    )
 
 
 def _untracked_risk(root: Root, volume: str) -> str:

@@ -81,7 +81,7 @@ def left_paths(
         if any(not bind.read_only for _, bind in uses):
             continue
         if path not in mounted:
-            is_left = any(spec and _has_copy(spec, bind) for spec, bind in uses)
+            is_left = any(spec and has_copy(spec, bind) for spec, bind in uses)
         else:
             is_left = all(map(is_lost, nodes_with(view, volume.name))) and any(
                 spec and can_write(spec, path) for spec, _ in uses
@@ -95,7 +95,7 @@ def can_write(spec: ServiceSpec, path: str) -> bool:
     return any(bind_path(mount) == path and not mount.read_only for mount in mounts_in(spec))
 
 
-def _has_copy(spec: ServiceSpec, bind: ProjectBind) -> bool:
+def has_copy(spec: ServiceSpec, bind: ProjectBind) -> bool:
     """Whether a service has a bind as an image or a config."""
     container = spec.task_template.container_spec
     targets = [mount.target for mount in mounts_in(spec) if mount.type == "image"]

@@ -42,6 +42,7 @@ from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.files.project_binds import BindRoot
 from shoal.model.apps.names import service_key
+from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import mounts_in
@@ -92,12 +93,13 @@ class ProjectBinds:
         ]
 
     async def _sent_states(self, roots: Mapping[str, Root]) -> dict[str, VolumeState]:
-        """Ask what earlier deploys have sent to the written volumes that the caller may see."""
+        """Ask what earlier deploys have sent to the volumes that the caller may see."""
         names, silent = [], {}
         for root in roots.values():
             if root.volume is not None and root.state.silent and not root.state.is_written:
                 silent[root.volume.name] = root.state
-            if root.volume is not None and root.is_known and root.state.is_written:
+            has_files = root.state.is_written or root.may_lose_untracked
+            if root.volume is not None and root.is_known and has_files:
                 name = root.volume.name
                 specs = (service.spec for service in self._view.services())
                 users = [s for s in specs if any(m.source == name for m in mounts_in(s))]
@@ -260,6 +262,10 @@ class ProjectBinds:
             is_writable=any(not bind.read_only for _, bind in uses),
             leaves_volume=path in self._left and path in bind_volumes(self._current.values()),
             was_writable=any(s and pinning_binds.can_write(s, path) for s in running),
+            has_copy=any(
+                spec and pinning_binds.has_copy(spec, bind)
+                for spec, (_, bind) in zip(running, uses, strict=True)
+            ),
             must_exist=any(bind.must_exist and bind.path == path for _, bind in uses),
             current=current,
             reusable=await self._reusable.for_path(preferred, name, state, specs),
@@ -281,8 +287,10 @@ class ProjectBinds:
         return None
 
     def _risks(self, app: AppSpec, roots: Mapping[str, Root]) -> Iterator[RiskyChange]:
+        last, origin = self._view.keyed(AppOrigin, self._app), self._request.origin
+        is_other_folder = bool(last and origin and last.origin.directory != origin.directory)
         for root in roots.values():
-            yield from conversion_notices.root_risks(root)
+            yield from conversion_notices.root_risks(root, is_other_folder=is_other_folder)
             yield from file_edits.edit_risks(root)
             yield from file_edits.replacement_risks(root)
         for path, name in self._left.items():

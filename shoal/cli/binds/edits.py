@@ -48,6 +48,7 @@ class Edits(Struct, kw_only=True):
         compared: the files that need no mention as left out.
         conflicts: edited files that the app has changed too, or whose siblings it has.
         replacements: edits that replace the app's version with consent, unlike `conflicts`.
+        missing, has_others: as in `EditReport`.
         removed: sent files that the folder no longer has. They stay in the volume.
         tracked: for a folder that has lost its repository, the files to send as tracked.
         unsendable: edited files of such a folder, if it lacks other tracked files.
@@ -59,6 +60,8 @@ class Edits(Struct, kw_only=True):
     added: set[str] = set()
     conflicts: set[str] = set()
     replacements: dict[str, Replacement] = {}
+    missing: set[str] = set()
+    has_others: bool = False
     removed: set[str] = set()
     tracked: set[str] = set()
     unsendable: set[str] = set()
@@ -70,6 +73,8 @@ class Edits(Struct, kw_only=True):
             added=_sample(self.added),
             conflicts=_sample(self.conflicts),
             replacements=tuple(self.replacements.values()),
+            missing=_sample(self.missing),
+            has_others=self.has_others,
         )
 
 

@@ -112,6 +112,10 @@ def scan_root(
         if scan.edits.tracked:
             scan.git_files, scan.is_data_only = frozenset(scan.edits.tracked), False
     _Walk(scan, stop).run()
+    if root.untracked and scan.kind is PathKind.DIRECTORY:
+        present = {entry.name for entry in (*scan.tracked, *scan.untracked)}
+        scan.edits.missing = set(root.untracked) - present
+        scan.edits.has_others = not present.isdisjoint(root.untracked)
     if sum(e.size for e in scan.untracked) > MAX_KEPT_UNTRACKED_BYTES:
         scan.edits.entries = settings_among(source, scan.untracked)
     return scan

@@ -48,7 +48,9 @@ class App:
         if "data" in host.volumes:
             state = await host.state(with_files=True)
             sent = (state.sent,) if state.sent else ()
-            root = replace(root, is_written=state.is_written, sent=sent)
+            root = replace(
+                root, is_written=state.is_written, sent=sent, untracked=state.untracked
+            )
         scan = scan_root(self.project, root, threading.Event())
         seed = host.seed(self._read(scan.tracked), self._read(scan.untracked), self.kind)
         if not root.is_written:
@@ -365,3 +367,14 @@ async def test_interrupted_replacement_is_completed(
     app.host.restart()
     await app.host.start(app.seed)
     assert app.host.files() == {"a": "2", app.accepted.copy_of("a"): "A"}
+
+
+async def test_untracked_files_that_a_clone_lacks_are_reported(app: App) -> None:
+    commit_files(app.project, {"data/keep": ""})
+    await app.start({"d/a.jpg": "1", "b.jpg": "1"}, {})
+    shutil.rmtree(app.data / "d")
+    report = (await app.deploy()).edits.report
+    assert (report.missing.first, report.has_others) == (("d/a.jpg",), True)
+    (app.data / "b.jpg").unlink()
+    report = (await app.deploy({".DS_Store": ""})).edits.report
+    assert (report.missing.first, report.has_others) == (("b.jpg",), False)

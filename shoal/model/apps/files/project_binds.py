@@ -106,6 +106,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
         is_written: the app has written to the volume, so untracked files go only as edits.
         known: digests of contents that need no upload.
         sent: if `is_written`, what each copy of the volume has got from earlier deploys.
+        untracked: otherwise, the first of the untracked files that the volume has.
         why_unlisted: why `sent` lacks a copy.
         has_pending_edits: the services have edits that the volume has not got yet, so `sent`
             does not show whether they are still wanted.
@@ -118,6 +119,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
     is_written: bool = False
     known: tuple[str, ...] = ()
     sent: tuple[SentFiles, ...] = ()
+    untracked: tuple[str, ...] = ()
     # COMPAT(peer 0.7): Always set, because a client of 0.7 otherwise leaves out edits.
     takes_edits: bool = False
     why_unlisted: str = ""
@@ -141,6 +143,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
             versions.
         has_skipped_edits: `left_out` is from a release that can replace the app's files.
         sent: only with `?files=1`, for a written volume that has a seed record.
+        untracked: likewise for a volume that is not written, its first untracked files.
     """
 
     exists: bool = False
@@ -152,6 +155,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
     left_out_count: int = 0
     has_skipped_edits: bool = False
     sent: SentFiles | None = None
+    untracked: tuple[str, ...] = ()
 
 
 def image_name(content: Content, *, untracked: bool = False) -> str:

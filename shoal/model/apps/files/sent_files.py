@@ -80,12 +80,16 @@ class EditReport(SwarmJSON, frozen=True, kw_only=True):
         replaced, added: the untracked files that the deploy writes.
         conflicts: edited files that are not sent, to keep what the app wrote.
         replacements: edited files that take the place of the app's, if the owner consents.
+        missing: the files of `BindRoot.untracked` that the folder lacks.
+        has_others: the folder has some of the files of `BindRoot.untracked`.
     """
 
     replaced: FileNames = FileNames()
     added: FileNames = FileNames()
     conflicts: FileNames = FileNames()
     replacements: tuple[Replacement, ...] = ()
+    missing: FileNames = FileNames()
+    has_others: bool = False
 
 
 def group_of(path: str) -> str:

@@ -130,7 +130,7 @@ class BindProject:
             untracked=None if root.is_written else content(local.untracked, untracked=True),
             is_written=root.is_written,
             edits=content(local.edits, untracked=False) if sends_edits else None,
-            report=local.report if root.sent else EditReport(),
+            report=local.report if root.sent or root.untracked else EditReport(),
         )
 
     async def _answer(

@@ -7,8 +7,10 @@ from msgspec.structs import replace
 
 from manager.apps.volumes.bind_mounts import Images
 from shoal.model.api.apps.deploys import DeployRequest, Plan
+from shoal.model.apps.consent import needs_consent
 from shoal.model.apps.files.bind_records import AppBinds
 from shoal.model.apps.files.project_binds import MAX_KEPT_UNTRACKED_BYTES, PathKind, SeedState
+from shoal.model.apps.files.sent_files import EditReport, FileNames
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport
@@ -110,6 +112,43 @@ async def test_deleting_or_replacing_untracked_files_is_a_risk(shop: AppCluster)
     assert (await app.plan(DATA)).risks
     await app.deploy(DATA)
     assert not (await app.plan(DATA)).risks
+
+
+@simulated
+async def test_clone_with_other_untracked_files_needs_consent_to_delete(
+    shop: AppCluster,
+) -> None:
+    app, laptop, clone = BindProject(shop), *(ProjectOrigin(directory=d) for d in ("/a", "/b"))
+    app.folder = {"./data": Local(untracked="photos", size=MAX_KEPT_UNTRACKED_BYTES + 1)}
+    await app.deploy(DATA, origin=laptop)
+    app.states["shop_data"] = replace(app.states["shop_data"], untracked=("a.jpg", "b.jpg"))
+    missing = FileNames(first=("a.jpg",), count=1)
+    for origin, has_others, stops in (
+        (clone, True, True),
+        (laptop, False, True),
+        (laptop, True, False),
+    ):
+        report = EditReport(missing=missing, has_others=has_others)
+        app.folder = {"./data": Local(untracked="other", report=report)}
+        (risk,) = (await app.plan(DATA, origin=origin)).risks
+        assert needs_consent(risk) == ("deletes ./data/a.jpg" in risk.message) == stops
+    app.folder = {"./data": Local(report=EditReport(missing=missing))}
+    assert not (await app.plan(DATA, origin=clone)).risks  # the node keeps large data
+
+
+@simulated
+async def test_read_only_path_that_the_folder_lacks_needs_consent_once(
+    shop: AppCluster,
+) -> None:
+    app, document = BindProject(shop), project(web=binding("./certs:/c:ro", "./a.conf:/a:ro"))
+    app.folder = {"./certs": Local("certificates")}
+    await app.deploy(document, files={"./a.conf": b"a"}, confirmed=())
+    app.folder = {}
+    risks = (await app.plan(document)).risks
+    assert [needs_consent(risk) for risk in risks] == [True, True]
+    assert all("does not exist in this folder" in risk.message for risk in risks)
+    await app.deploy(document, confirmed=("untracked-files",))
+    assert not (await app.plan(document)).risks
 
 
 @simulated
