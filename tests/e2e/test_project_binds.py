@@ -125,6 +125,25 @@ def test_project_files_are_uploaded_and_app_writes_survive_deploys(folder: Folde
 
 
 @pytest.mark.release
+def test_fresh_clone_takes_no_files_away_without_consent(folder: Folder) -> None:
+    folder.write(web=service("./media:/media", "./conf:/conf:ro", "./key:/key:ro"))
+    commit_files(folder.path, {"media/.keep": "", "conf/a": "1"})
+    write_files(folder.path, {"media/photo": "1", "key": "1"})
+    folder.shoal("deploy")
+    shutil.rmtree(folder.path / "conf")
+    (folder.path / "key").unlink()
+    (folder.path / "media/photo").unlink()
+    write_files(folder.path, {"conf/a": "2", "media/.DS_Store": "1"})
+    refusal = folder.shoal("deploy", status=1)
+    assert "deletes ./media/photo from volume" in refusal
+    assert "./key does not exist in this folder" in refusal
+    folder.shoal("cp", f"{APP}/web:/media/photo", "media/photo")
+    write_files(folder.path, {"key": "1"})
+    folder.shoal("deploy")
+    assert folder.run("cat /media/photo /key /conf/a") == "112"
+
+
+@pytest.mark.release
 def test_edits_reach_a_written_volume_without_git(folder: Folder) -> None:
     folder.write(web=service("./config:/config", "./single:/single"))
     names = ("config/a.conf", "config/b.txt", "config/pg/PG_VERSION", "single")

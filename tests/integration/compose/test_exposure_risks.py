@@ -1,11 +1,13 @@
 """Deploys that would open a database's port, use an ignored override, or serve secrets."""
 
+import asyncio
 import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer
 from manager.store.codec import encode
@@ -15,6 +17,7 @@ from shoal.cli.compose.project import Project
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.apps.risks import RiskKind
+from shoal.model.objects import ContainerStatus
 from tests.project_files import project_of
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 
@@ -129,6 +132,9 @@ async def test_file_that_a_site_served_at_the_upgrade_needs_no_consent(
         return await shop.answer(node, path, headers)
 
     await shop.deploy(project(web="web"), origin=ProjectOrigin(directory="/shop"))
+    (task,) = map(shop.memory.task, shop.running("web"))
+    await shop.report(task, replace(task.status, container=ContainerStatus(container_id="c")))
+    await asyncio.sleep(1)
     deployer = Deployer(shop.manager.operations, shop.manager.clock, answer)
     request = DeployRequest(document=project(web="web"), **site("db/a.sql", "db/b.sql"))
     assert (await deployer.project(APP, request)).newly_served == ("db/b.sql",)

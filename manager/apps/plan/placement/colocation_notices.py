@@ -7,6 +7,7 @@ from manager.apps.plan.placement.members import Member
 from manager.apps.plan.placement.path_needs import PathNeed
 from manager.apps.plan.placement.path_rules import node_names
 from manager.state.view import View
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
 from shoal.model.host_paths import is_spread
@@ -48,22 +49,39 @@ def group_notices(
 
 def crowding_warnings(needs: Sequence[PathNeed]) -> list[str]:
     """Warn about tasks that mount one writable host path, and cannot share a node."""
-    warnings = []
-    for need in (need for need in needs if need.crowding):
-        spec = need.member.spec
-        is_split = bool(need.own_nodes) or not need.is_pinned
-        text = f"{need.crowding}, so "
-        text += (
-            "each node has its own files" if is_split else "a task waits for that path's node"
-        )
-        text += f". To share {need.path}, change that, or put it on a network file system"
-        if not local_volumes(spec):  # the label would unpin these too
-            text += (
-                ". If each node may have its own files, and a task may move without them, give"
-                f" {short_name(spec)} the label {PIN_VOLUMES}=false under deploy.labels"
+    return [_crowding(need) for need in needs if need.crowding]
+
+
+def splitting_risks(needs: Sequence[PathNeed]) -> Iterator[RiskyChange]:
+    """Yield a risk for each such path that a service begins to use with separate files."""
+    for need in needs:
+        is_new = not need.using and need.path not in need.member.rules
+        if need.crowding and is_new and _is_split(need):
+            name = short_name(need.member.spec)
+            yield RiskyChange(
+                kind=RiskKind.VOLUME_DETACHED, service=name, message=_crowding(need)
             )
-        warnings.append(text)
-    return warnings
+
+
+def _is_split(need: PathNeed) -> bool:
+    return bool(need.own_nodes) or not need.is_pinned
+
+
+def _crowding(need: PathNeed) -> str:
+    spec = need.member.spec
+    text = f"{need.crowding}, so "
+    text += (
+        "each node has its own files"
+        if _is_split(need)
+        else "a task waits for that path's node"
+    )
+    text += f". To share {need.path}, change that, or put it on a network file system"
+    if not local_volumes(spec):  # the label would unpin these too
+        text += (
+            ". If each node may have its own files, and a task may move without them, give"
+            f" {short_name(spec)} the label {PIN_VOLUMES}=false under deploy.labels"
+        )
+    return text
 
 
 def share_warnings(view: View, needs: Sequence[PathNeed]) -> Iterator[str]:

@@ -6,10 +6,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.intents.kinds import Restore
 from manager.apps.plan.placement.colocation_notices import (
     crowding_warnings,
     group_notices,
     share_warnings,
+    splitting_risks,
 )
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.host_call_notices import host_call_report
@@ -121,7 +123,13 @@ def with_placement(
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),
         warnings=(*plan.warnings, *warnings),
+        risks=(*plan.risks, *(() if _is_return(target) else splitting_risks(needs))),
     )
+
+
+def _is_return(target: Target) -> bool:
+    """Whether the plan only brings back a state that the app has had."""
+    return bool(target.restores) or isinstance(target.intent, Restore)
 
 
 def _socket_lines(members: Sequence[Member]) -> Iterator[PathLine]:

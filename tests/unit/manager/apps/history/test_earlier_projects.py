@@ -125,6 +125,18 @@ async def test_writers_that_cannot_share_a_node_get_one_each(shop: AppCluster) -
 
 
 @simulated
+async def test_separate_files_at_one_path_need_consent_once(shop: AppCluster) -> None:
+    shop.node_files.put(DATA, *ALL)
+    one = service(bind(DATA), ports=PORT)
+    (risk,) = await shop.unconfirmed_risks(app(a=one, b=one), confirmed=())
+    assert "each node has its own files" in risk.message
+    free = service(bind(DATA), ports=PORT, deploy={"labels": {"shoal.volumes.pin": "false"}})
+    assert not await shop.risks(app(a=free, b=free))
+    await shop.deploy(app(a=one, b=one), confirmed=(risk.kind,))
+    assert not await shop.risks(app(a=one, b=one))
+
+
+@simulated
 async def test_writers_of_a_path_on_one_node_are_told_the_label(shop: AppCluster) -> None:
     shop.node_files.put(DATA, "m2")
     one = service(bind(DATA), ports=PORT)

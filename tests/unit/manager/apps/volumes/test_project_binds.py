@@ -130,10 +130,11 @@ async def test_clone_with_other_untracked_files_needs_consent_to_delete(
     ):
         report = EditReport(missing=missing, has_others=has_others)
         app.folder = {"./data": Local(untracked="other", report=report)}
-        (risk,) = (await app.plan(DATA, origin=origin)).risks
+        risks = (await app.plan(DATA, origin=origin)).risks
+        (risk,) = (risk for risk in risks if risk.kind == "untracked-files")
         assert needs_consent(risk) == ("deletes ./data/a.jpg" in risk.message) == stops
     app.folder = {"./data": Local(report=EditReport(missing=missing))}
-    assert not (await app.plan(DATA, origin=clone)).risks  # the node keeps large data
+    assert not (await app.plan(DATA, origin=laptop)).risks  # the node keeps large data
 
 
 @simulated
