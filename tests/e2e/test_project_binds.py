@@ -22,7 +22,7 @@ from shoal.model.apps.files.project_binds import image_name
 from shoal.model.errors import FailedPrecondition, NotFound
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
-from tests.project_files import commit_files, project_of, write_files
+from tests.project_files import commit_files, git, project_of, write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -128,17 +128,20 @@ def test_project_files_are_uploaded_and_app_writes_survive_deploys(folder: Folde
 def test_fresh_clone_takes_no_files_away_without_consent(folder: Folder) -> None:
     folder.write(web=service("./media:/media", "./conf:/conf:ro", "./key:/key:ro"))
     commit_files(folder.path, {"media/.keep": "", "conf/a": "1"})
-    write_files(folder.path, {"media/photo": "1", "key": "1"})
+    git(folder.path, "remote", "add", "origin", "https://git.test/shop")
+    write_files(folder.path, {"media/photo": "1", "key": "1", "conf/local": "1"})
     folder.shoal("deploy")
-    shutil.rmtree(folder.path / "conf")
+    folder.path = folder.path.rename(folder.path.with_name("clone"))
+    (folder.path / "conf/local").unlink()
     (folder.path / "key").unlink()
     (folder.path / "media/photo").unlink()
     write_files(folder.path, {"conf/a": "2", "media/.DS_Store": "1"})
     refusal = folder.shoal("deploy", status=1)
     assert "deletes ./media/photo from volume" in refusal
     assert "./key does not exist in this folder" in refusal
-    folder.shoal("cp", f"{APP}/web:/media/photo", "media/photo")
-    write_files(folder.path, {"key": "1"})
+    assert "would lose ./conf/local" in refusal
+    for path in ("media/photo", "conf/local", "key"):
+        folder.shoal("cp", f"{APP}/web:/{path}", path)
     folder.shoal("deploy")
     assert folder.run("cat /media/photo /key /conf/a") == "112"
 

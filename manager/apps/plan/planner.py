@@ -493,8 +493,4 @@ class Planner:
         app = self._target.app.name
         deploy = self._target.deploy
         binds = deploy.binds if deploy else ConvertedBinds()
-        self._apply(
-            *record_changes(
-                self._draft, app, binds.volumes, binds.admin_images, self._now, binds.written
-            )
-        )
+        self._apply(*record_changes(self._draft, app, binds, self._now))

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
 from manager.apps.history.versions import current_specs, stored_versions
+from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.keyed_changes import delete, edit
@@ -88,13 +89,13 @@ def written_volumes(view: View, app: str) -> tuple[str, ...]:
     return record.written if record is not None else ()
 
 
+def not_in_git(view: View, app: str) -> Mapping[str, tuple[str, ...]]:
+    record = view.keyed(AppBinds, app)
+    return record.not_in_git if record is not None else {}
+
+
 def record_changes(
-    view: View,
-    app: str,
-    volumes: Mapping[str, BindVolume],
-    uploaded_by_admin: Iterable[str],
-    now: datetime,
-    written: tuple[str, ...] | None = None,
+    view: View, app: str, binds: ConvertedBinds, now: datetime
 ) -> Iterator[Change]:
     """Yield the change that updates an app's bind record and prunes unused entries."""
     stored = view.keyed(AppBinds, app)
@@ -109,12 +110,18 @@ def record_changes(
         for path, volume in (stored.volumes.items() if stored is not None else ())
         if path in mounted or _exists(view, volume.name)
     }
-    images = tuple(sorted(in_use & {*admin_images(view, app), *uploaded_by_admin}))
-    if kept or volumes or images:
-        written = written_volumes(view, app) if written is None else written
-        volumes = {**kept, **volumes}
+    images = tuple(sorted(in_use & {*admin_images(view, app), *binds.admin_images}))
+    untracked = not_in_git(view, app) if binds.not_in_git is None else binds.not_in_git
+    if kept or binds.volumes or images or untracked:
         yield from edit(
-            view, AppBinds, app, now, volumes=volumes, admin_images=images, written=written
+            view,
+            AppBinds,
+            app,
+            now,
+            volumes={**kept, **binds.volumes},
+            admin_images=images,
+            written=written_volumes(view, app) if binds.written is None else binds.written,
+            not_in_git=untracked,
         )
     else:
         yield from delete(view, AppBinds, app)

@@ -15,6 +15,7 @@ from shoal.model.apps.files.project_binds import (
     content_digest,
     is_data_image,
 )
+from shoal.model.apps.files.sent_files import EditReport
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, mounts_in
@@ -87,6 +88,8 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root, who: Subject) -> 
 
 
 def _filling(root: Root) -> str:
+    if root.replacements:
+        return "it keeps the app's data"
     if root.keeps_data:
         return "it keeps the app's data, and gets only files that the app has not changed"
     if any(content.files for content in root.contents):
@@ -149,6 +152,13 @@ def root_risks(root: Root, *, is_other_folder: bool) -> Iterator[RiskyChange]:
                 " create the directory if it is meant to be empty"
             )
             yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+        elif is_other_folder and (names := _left_in_other_folder(root)):
+            text = (
+                f"the service would lose {names}, because Git does not track that and this"
+                " folder lacks it. Deploy from the folder that has it, or fetch it with"
+                " `shoal cp`"
+            )
+            yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
         return
     name = root.volume.name
     if not root.is_known and root.state.is_written:
@@ -177,6 +187,18 @@ def _is_emptied(root: Root) -> bool:
     return root.tracked.digest != content_digest((root.current or Images()).tracked)
 
 
+def _left_in_other_folder(root: Root) -> str:
+    """Name the files that a read-only path loses, if the folder has only what Git tracks."""
+    if root.local is None or root.local.not_in_git or root.images == root.current:
+        return ""
+    return _missing(root.path, root.local.report)
+
+
+def _missing(path: str, report: EditReport) -> str:
+    paths = [f"{path}/{name}" for name in report.missing.first]
+    return first_names(paths, _NAMED, report.missing.count) if paths else ""
+
+
 def _deletion_risk(root: Root, volume: str, *, is_other_folder: bool) -> str:
     """Name the untracked files that the folder lacks, unless the owner has deleted them."""
     if root.local is None or not (report := root.local.report).missing.first:
@@ -184,11 +206,10 @@ def _deletion_risk(root: Root, volume: str, *, is_other_folder: bool) -> str:
     keeps_all = root.untracked is None and is_data_image((root.current or Images()).untracked)
     if keeps_all or root.images == root.current or (report.has_others and not is_other_folder):
         return ""
-    paths = [f"{root.path}/{name}" for name in report.missing.first]
     return (
-        f"the deploy deletes {first_names(paths, _NAMED, report.missing.count)} from volume"
-        f" {volume}, because Git does not track that and this folder lacks it. To keep the"
-        " files, deploy from the folder that has them, or fetch them with `shoal cp`"
+        f"the deploy deletes {_missing(root.path, report)} from volume {volume}, because Git"
+        " does not track that and this folder lacks it. To keep the files, deploy from the"
+        " folder that has them, or fetch them with `shoal cp`"
     )
 
 

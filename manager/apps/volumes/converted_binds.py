@@ -13,7 +13,7 @@ class ConvertedBinds(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         volumes: the binds' volumes by path; stored in `AppBinds` together with `admin_images`.
-        written: as in `AppBinds`; None keeps the stored names.
+        written, not_in_git: as in `AppBinds`; None keeps what is stored.
         not_uploaded: paths whose files the cluster lacks. Allowed only in a plan.
         released: volumes without app data that no bind needs any more.
         details: notices that only a dry run shows.
@@ -23,6 +23,7 @@ class ConvertedBinds(msgspec.Struct, frozen=True, kw_only=True):
     volumes: Mapping[str, BindVolume] = msgspec.field(default_factory=dict)
     admin_images: tuple[str, ...] = ()
     written: tuple[str, ...] | None = None
+    not_in_git: Mapping[str, tuple[str, ...]] | None = None
     not_uploaded: tuple[str, ...] = ()
     released: frozenset[str] = frozenset()
     details: tuple[str, ...] = ()

@@ -23,8 +23,8 @@ _NAMED = 5
 def with_sent(bind: BindRoot, root: Root, state: VolumeState) -> BindRoot:
     """Add what the client needs to find its edits; `state` was queried with the files."""
     if root.may_lose_untracked:
-        names = {name for copy in state.copies.values() for name in copy.untracked}
-        return replace(bind, untracked=tuple(sorted(names)))
+        paths = {path for copy in state.copies.values() for path in copy.untracked}
+        return replace(bind, untracked=tuple(sorted(paths)))
     if not root.state.is_written:
         return replace(bind, why_unlisted=f"no response from {', '.join(state.silent)}")
     sent = tuple(copy.sent for copy in state.copies.values() if copy.sent is not None)

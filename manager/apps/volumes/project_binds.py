@@ -23,6 +23,7 @@ from manager.apps.volumes.bind_mounts import BindMounts, Images, seeds_of
 from manager.apps.volumes.bind_volumes import (
     bind_volumes,
     known_volumes,
+    not_in_git,
     taken_names,
     written_volumes,
 )
@@ -82,6 +83,9 @@ class ProjectBinds:
                 is_written=root.state.may_be_written,
                 takes_edits=True,
                 known=tuple(sorted(root.reusable)),
+                untracked=()
+                if root.volume
+                else not_in_git(self._view, self._app).get(path, ()),
             )
             for path, root in roots.items()
         ]
@@ -140,6 +144,7 @@ class ProjectBinds:
             volumes=volumes,
             admin_images=() if caller_is_limited() else tuple(filter(None, uploads)),
             written=self._written(),
+            not_in_git=self._not_in_git(app, roots),
             not_uploaded=tuple(path for path, root in roots.items() if root.lacks_upload),
             released=frozenset(
                 volume.name
@@ -175,6 +180,15 @@ class ProjectBinds:
             for name, state in sorted(self._states.items())
             if state.is_written or (state.silent and name in before)
         )
+
+    def _not_in_git(
+        self, app: AppSpec, roots: Mapping[str, Root]
+    ) -> dict[str, tuple[str, ...]]:
+        """Return the untracked files of read-only paths, also those of unselected services."""
+        found = {path: root.local.not_in_git for path, root in roots.items() if root.local}
+        found = {**not_in_git(self._view, self._app), **found}
+        paths = {bind.path for service in app.services.values() for bind in service.binds}
+        return {path: names for path, names in found.items() if names and path in paths}
 
     def _chosen(self, app: AppSpec) -> dict[str, AppService]:
         keys = chosen_services(app, self._request)

@@ -5,6 +5,7 @@ import posixpath
 import stat
 import threading
 from collections.abc import Iterable
+from itertools import islice
 from pathlib import Path
 
 from msgspec import Struct, field
@@ -18,6 +19,7 @@ from shoal.cli.compose.relative_binds import leaves_project, real_source
 from shoal.model.apps.files.project_binds import (
     MAX_CONTENT_BYTES,
     MAX_KEPT_UNTRACKED_BYTES,
+    MAX_NOT_IN_GIT,
     BindRoot,
     PathKind,
 )
@@ -26,6 +28,7 @@ from shoal.model.formats.wording import first_names
 
 MAX_ENTRIES = 2_000_000
 _MAX_DEPTH = 198
+_LITTER = (".DS_Store", "Thumbs.db", ".pyc", ".swp", "~")
 _MAX_COUNTED = 20_000
 """Maximum number of entries visited to measure the skipped files."""
 _PLACEHOLDER_DIRECTORY, _PLACEHOLDER_FILE = stat.S_IFDIR | 0o755, stat.S_IFREG | 0o644
@@ -74,6 +77,19 @@ class Scan(Struct, kw_only=True):
     edits: Edits = field(default_factory=Edits)
     special: list[str] = []
     repositories: list[str] = []
+
+    @property
+    def not_in_git(self) -> tuple[str, ...]:
+        """As in `LocalBind`."""
+        if self.root.volume or self.git_files is None:
+            return ()
+        names = (
+            entry.name
+            for entry in self.tracked
+            if not (entry.is_directory or entry.is_placeholder or entry.name in self.git_files)
+            if entry.name.isprintable() and not entry.name.endswith(_LITTER)
+        )
+        return tuple(islice(filter(None, names), MAX_NOT_IN_GIT))
 
 
 def scan_root(

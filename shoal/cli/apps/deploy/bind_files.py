@@ -240,6 +240,7 @@ class BindFiles:
                 edits=contents.get((scan.root.path, _Role.EDITS)),
                 report=scan.edits.report,
                 is_written=scan.root.is_written,
+                not_in_git=scan.not_in_git,
             )
             for scan in self._scans
         }

@@ -22,6 +22,7 @@ class AppBinds(KeyedObject, frozen=True, kw_only=True, gc=False):
         admin_images: the file images that admins have uploaded. The content digest in an
             image's name is not verified, so privileged services reuse only these.
         written: the names of the volumes in which a deploy has found writes of the app.
+        not_in_git: by read-only path, the `LocalBind.not_in_git` of its last deploy.
     """
 
     table = "app-binds"
@@ -29,3 +30,4 @@ class AppBinds(KeyedObject, frozen=True, kw_only=True, gc=False):
     volumes: Mapping[str, BindVolume] = msgspec.field(default_factory=dict)
     admin_images: tuple[str, ...] = ()
     written: tuple[str, ...] = ()
+    not_in_git: Mapping[str, tuple[str, ...]] = msgspec.field(default_factory=dict)

@@ -13,6 +13,9 @@ import posixpath
 import re
 from collections.abc import Iterator
 from enum import StrEnum
+from typing import Annotated
+
+from msgspec import Meta
 
 from shoal.model.apps.files.sent_files import EditReport, SentFiles
 from shoal.model.container import Mount
@@ -23,6 +26,8 @@ MAX_CONTENT_BYTES = 100 << 30
 """The limit for the files of one bind."""
 MAX_KEPT_UNTRACKED_BYTES = 32 << 20
 """Untracked files above this size count as data: their image is deleted once it is applied."""
+MAX_NOT_IN_GIT = 10
+"""How many untracked files of a read-only bind are remembered, to notice a fresh clone."""
 
 CONTENT_ROOT = "files"
 """An uploaded image's only top-level entry, which holds the bind's file or directory."""
@@ -84,6 +89,7 @@ class LocalBind(SwarmJSON, frozen=True, kw_only=True):
         is_written: the app has written to the volume, so untracked files were skipped.
         edits: if `is_written`, the untracked files to update. None keeps the last ones.
             Otherwise a copy of the small text files in `untracked`, if that is a data image.
+        not_in_git: for a read-only root in a repository, its first untracked files.
     """
 
     kind: str
@@ -92,6 +98,7 @@ class LocalBind(SwarmJSON, frozen=True, kw_only=True):
     is_written: bool = False
     edits: Content | None = None
     report: EditReport = EditReport()
+    not_in_git: Annotated[tuple[str, ...], Meta(max_length=MAX_NOT_IN_GIT)] = ()
 
 
 class BindRoot(FullJSON, frozen=True, kw_only=True):
@@ -106,7 +113,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
         is_written: the app has written to the volume, so untracked files go only as edits.
         known: digests of contents that need no upload.
         sent: if `is_written`, what each copy of the volume has got from earlier deploys.
-        untracked: otherwise, the first of the untracked files that the volume has.
+        untracked: otherwise, the first of the untracked files that the services have now.
         why_unlisted: why `sent` lacks a copy.
         has_pending_edits: the services have edits that the volume has not got yet, so `sent`
             does not show whether they are still wanted.

@@ -35,6 +35,7 @@ class Local(NamedTuple):
     size: int = 1000
     edits: str = ""
     report: EditReport = EditReport()
+    not_in_git: tuple[str, ...] = ()
 
 
 def binding(*volumes: str, **more: Any) -> dict[str, Any]:
@@ -129,6 +130,7 @@ class BindProject:
             tracked=content(local.tracked, untracked=False),
             untracked=None if root.is_written else content(local.untracked, untracked=True),
             is_written=root.is_written,
+            not_in_git=local.not_in_git,
             edits=content(local.edits, untracked=False) if sends_edits else None,
             report=local.report if root.sent or root.untracked else EditReport(),
         )

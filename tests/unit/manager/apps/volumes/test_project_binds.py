@@ -153,6 +153,27 @@ async def test_read_only_path_that_the_folder_lacks_needs_consent_once(
 
 
 @simulated
+async def test_clone_without_untracked_read_only_files_needs_consent(shop: AppCluster) -> None:
+    app, document = BindProject(shop), project(web=binding("./certs:/c:ro"))
+    laptop, clone = (ProjectOrigin(directory=directory) for directory in ("/a", "/b"))
+    app.folder = {"./certs": Local("with key", not_in_git=("key",))}
+    await app.deploy(document, origin=laptop)
+
+    async def stops(origin: ProjectOrigin, *own: str) -> list[str]:
+        report = EditReport(missing=FileNames(first=("key",), count=1))
+        app.folder = {"./certs": Local("without", report=report, not_in_git=own)}
+        risks = (await app.plan(document, origin=origin)).risks
+        return [risk.message for risk in risks if needs_consent(risk)]
+
+    assert not await stops(laptop)
+    assert not await stops(clone, "built anew")
+    (message,) = await stops(clone)
+    assert "would lose ./certs/key" in message
+    await app.deploy(document, origin=clone, confirmed=("untracked-files",))
+    assert not (await app.roots(document))["./certs"].untracked
+
+
+@simulated
 async def test_volume_on_unreachable_node_counts_as_written(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./data": Local(untracked="first")}
