@@ -45,6 +45,7 @@ SHARED_MODULES = (
     "shoal.model.api.self_test",
     "shoal.model.api.volume_moves",
     "shoal.model.api.volume_transfer",
+    "shoal.model.apps.files.replacements",
     "shoal.model.apps.lifecycle",
     "shoal.model.apps.listening_ports",
     "shoal.model.apps.port_addresses",

@@ -5,7 +5,6 @@ and no later edit, and shows neither names nor the digests of single files.
 """
 
 import hashlib
-import os
 import posixpath
 import re
 from typing import NamedTuple
@@ -47,10 +46,11 @@ class Replacements(NamedTuple):
         'conf.d/.site.conf.app-0a1b2c3d'
         """
         directory, name = posixpath.split(path)
-        stem = os.fsencode(name)[:_MAX_STEM_BYTES].decode(errors="ignore")
+        stem = name.encode(errors="surrogateescape")[:_MAX_STEM_BYTES].decode(errors="ignore")
         return posixpath.join(directory, f".{stem}.app-{self.id}")
 
 
 def edit_key(path: str, sent: str, edited: str) -> str:
     """Identify an edit by the file's digests in hex; `sent` is empty for a new file."""
-    return hashlib.sha256(os.fsencode(f"{sent}>{edited}:{path}")).hexdigest()[:12]
+    text = f"{sent}>{edited}:{path}"
+    return hashlib.sha256(text.encode(errors="surrogateescape")).hexdigest()[:12]
