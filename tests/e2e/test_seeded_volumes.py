@@ -52,13 +52,16 @@ def farm(cluster: Cluster) -> Iterator[None]:
 
 @pytest.mark.usefixtures("farm")
 def test_writes_survive_deploy_rollback_and_move(cluster: Cluster, tmp_path: Path) -> None:
-    def deploy(files: dict[str, str]) -> str:
+    def deploy(files: dict[str, str], *flags: str) -> str:
         write_files(tmp_path, files)
         subprocess.run(["git", "-C", tmp_path, "add", "."], check=True)
-        return shoal(cluster, "m1", "deploy", "--name=farm", "-f", f"{tmp_path}/compose.yaml")
+        file = f"{tmp_path}/compose.yaml"
+        return shoal(cluster, "m1", "deploy", "--name=farm", "-f", file, *flags)
 
     def contents() -> list[str]:
-        script = "cat /data/conf/app /data/state /data/rows.db /missing/upload"
+        script = (
+            "cat /data/conf/app /data/state /data/.state.app-* /data/rows.db /missing/upload"
+        )
         return [
             *inside(cluster, "web", script).split(),
             inside(cluster, "reader", "cat /conf/app"),
@@ -73,12 +76,13 @@ def test_writes_survive_deploy_rollback_and_move(cluster: Cluster, tmp_path: Pat
     inside(cluster, "web", "echo app >/missing/upload")
     inside(cluster, "web", "echo app >/data/state; echo app >>/data/rows.db", user="0")
 
-    deploy({"data/conf/app": "2\n", "data/state": "2\n", "data/rows.db": "laptop\n"})
-    assert contents() == ["2", "app", "1", "app", "app", "2"]
+    edits = {"data/conf/app": "2\n", "data/state": "2\n", "data/rows.db": "laptop\n"}
+    deploy(edits, "--accept=file-replaced")
+    assert contents() == ["2", "2", "app", "1", "app", "app", "2"]
 
     (source,) = containers(cluster, "--filter=name=farm_web.")
     volumes = cluster.docker(source, "volume", "ls", "-q", "--filter=name=farm_").split()
     shoal(cluster, "m1", "volume", "move", *volumes, "--to", "w2" if source == "w1" else "w1")
     shoal(cluster, "m1", "rollback", "farm")
-    assert contents() == ["1", "app", "1", "app", "app", "1"]
+    assert contents() == ["1", "1", "app", "1", "app", "app", "1"]
     assert len(cluster.docker("m1", "service", "ps", "-q", "farm_setup").split()) == 1
