@@ -1,19 +1,24 @@
 """Finds the services that would start empty, although their data exists. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from manager.apps.history.versions import stored_versions
+from manager.apps.plan.placement.path_needs import PathNeed
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.database_mounts import database_mounts, image_name
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.volume_claims import is_abandoned, shared_plugins
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.state.view import View
+from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
-from shoal.model.apps.versions import short_name
-from shoal.model.defaults import is_job
+from shoal.model.apps.versions import VersionState, app_of, short_name
+from shoal.model.defaults import is_job, replicas_of
 from shoal.model.formats.wording import first_names
+from shoal.model.host_paths import host_paths
+from shoal.model.ids import NodeID
 from shoal.model.objects import Service
 from shoal.model.services.constraints import without_constraints
 from shoal.model.spec.service import ServiceSpec
@@ -88,3 +93,61 @@ def _left_volumes(view: View, orphan: Service, steps: Sequence[ServiceStep]) -> 
         *(s.description for s in data_mounts(orphan.spec).values() if s not in mounted),
         *(f"its anonymous volume at {path}" for path in pinning_paths(view, orphan)),
     ]
+
+
+def path_risks(
+    view: View, needs: Sequence[PathNeed], rules: Mapping[str, Mapping[str, PathRule]]
+) -> Iterator[RiskyChange]:
+    """Yield a risk for each host path of the app that is pinned anew, without its files.
+
+    `rules` are the new rules, by service and path.
+    """
+    for need in needs:
+        if (rule := rules.get(need.member.name, {}).get(need.path)) is not None:
+            yield from _path_risk(view, need, rule)
+
+
+def _path_risk(view: View, need: PathNeed, rule: PathRule) -> Iterator[RiskyChange]:
+    member, spec = need.member, need.member.spec
+    is_empty = bool(rule.nodes) and need.holders.isdisjoint(rule.nodes)
+    if not (need.is_pinned and need.host_path.is_writable and need.pin is None and is_empty):
+        return
+    earlier = {
+        node: hostname
+        for node, hostname in _earlier_pins(view, need)
+        if not is_abandoned(view, spec, node, hostname)
+        if member.is_changed or node not in rule.nodes
+    }
+    # Files that are gone count only for a service that still exists, not after `shoal rm`.
+    has_lost = _has_used(view, need) and not need.holders
+    if names := sorted(name for at, name in earlier.items() if has_lost or at in need.holders):
+        text = (
+            f"the data in host path {need.path} was on {first_names(names, _NAMED)}, and it"
+            f" starts with an empty directory on {', '.join(rule.nodes.values())}. To keep the"
+            " data, first put it or a backup of it at that path"
+        )
+        yield service_risk(RiskKind.VOLUME_DETACHED, spec, text)
+
+
+def _earlier_pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
+    """Yield the nodes to which the path has pinned the service, or any if it is new to it."""
+    record = view.keyed(AppPlacement, app_of(need.member.spec.labels))
+    stored = (r for rules in record.paths.values() for r in rules) if record else ()
+    own = need.member.rules.get(need.path)
+    for rule in (own,) if own is not None else stored:
+        if rule.path == need.path and rule.use is PathUse.PINNED:
+            yield from rule.nodes.items()
+
+
+def _has_used(view: View, need: PathNeed) -> bool:
+    """Whether the service has run with the path. The history of its tasks may be too short."""
+    if (service := need.member.before) is None or need.path not in host_paths(service.spec):
+        return False
+    return bool(need.using) or any(
+        version.state is VersionState.DEPLOYED
+        and (spec := version.services.get(service.spec.name)) is not None
+        and need.path in host_paths(spec)
+        and not is_job(spec)
+        and replicas_of(spec) > 0
+        for version in stored_versions(view, app_of(service.spec.labels))
+    )

@@ -15,6 +15,7 @@ from manager.apps.plan.placement.colocation_notices import (
 )
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.host_call_notices import host_call_report
+from manager.apps.plan.placement.left_data import path_risks
 from manager.apps.plan.placement.member_notices import MemberReport
 from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
@@ -113,6 +114,7 @@ def with_placement(
         (*group_notices(view, members, grouping, nodes), *calls.notices)
     )
     warnings = (*crowding_warnings(needs), *share_warnings(view, needs), *calls.warnings)
+    splits = () if _is_return(target) else splitting_risks(needs)
     plan = _with_members(
         plan, [MemberReport(view, g, members, grouping, nodes) for g in groups]
     )
@@ -123,7 +125,7 @@ def with_placement(
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),
         warnings=(*plan.warnings, *warnings),
-        risks=(*plan.risks, *(() if _is_return(target) else splitting_risks(needs))),
+        risks=(*plan.risks, *splits, *path_risks(view, needs, rules)),
     )
 
 

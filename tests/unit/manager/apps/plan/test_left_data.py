@@ -6,7 +6,7 @@ import pytest
 
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
-from tests.unit.manager.apps.placed_apps import app, hosts, service, volume
+from tests.unit.manager.apps.placed_apps import app, bind, hosts, service, volume
 from tests.unit.manager.apps.plan.test_risks import database, mount
 
 
@@ -85,3 +85,36 @@ async def test_rollback_from_a_working_release_to_another_share_needs_consent(sh
         await shop.deploy(database() | {"volumes": {"data": share}})
     (risk,) = await rollback_risks(shop)
     assert "gets another device" in risk.message
+
+
+@simulated
+async def test_constraint_that_rules_out_the_node_of_a_host_path_needs_consent(shop) -> None:
+    data = bind("/srv/db")
+    shop.node_files.put("/srv/db", "w1")
+    await shop.deploy(app(db=service(data)))
+    renamed = app(store=service(data, on="m2"))
+    with pytest.raises(
+        UnconfirmedRisks, match="/srv/db was on w1, and it starts with an empty"
+    ):
+        await shop.deploy(renamed, remove_orphans=True, confirmed=())
+    abandons = service(data, on="m2", deploy={"labels": {"shoal.volumes.abandon": "w1"}})
+    assert not await shop.risks(app(store=abandons), remove_orphans=True)
+    shop.node_files.put("/srv/db", "m2")
+    assert not await shop.risks(renamed, remove_orphans=True)
+
+
+@simulated
+async def test_host_path_that_has_vanished_is_created_only_with_consent(shop) -> None:
+    shop.node_files.put("/srv/db", "w1")
+    await shop.deploy(app(db=service(bind("/srv/db"))))
+    del shop.node_files.states["w1"]["/srv/db"]
+    edited = app(db=service(bind("/srv/db"), user="7"))
+    assert "/srv/db was on w1" in await refusal(shop, edited)
+    await shop.deploy(edited, confirmed=("volume-detached",))
+    assert not await shop.risks(edited, force_recreate=True)
+
+
+@simulated
+async def test_host_path_that_no_task_has_used_is_created_without_consent(shop) -> None:
+    await shop.deploy(app(db=service(bind("/srv/db"), deploy={"replicas": 0})))
+    assert not await shop.risks(app(db=service(bind("/srv/db"), deploy={"replicas": 1})))
