@@ -6,8 +6,9 @@ from collections.abc import Callable
 from aiohttp import web
 
 from manager.api.backend import Backend
+from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
 from manager.reboots import requests
-from manager.reboots.plan import reboot_plan
+from manager.reboots.plan import reboot_plan, reboot_risks
 from manager.reboots.status import reboot_status
 from manager.state.keyed_changes import delete, put
 from manager.store.tables import tables_of
@@ -75,6 +76,8 @@ class RebootHandlers:
                 )
             if not nodes:
                 raise FailedPrecondition("no node needs a reboot")
+            risks = reboot_risks(view, nodes)
+            require_query_consent(self._backend.operations, call, risks, OF_OLD_CLIENT)
             selection = requests.selection_of(request)
             return (put(view, requests.new_queue(view, selection, nodes, uid, now)),)
 

@@ -6,6 +6,7 @@ from itertools import chain
 from shlex import quote
 
 from manager.apps.services.member_readiness import Presence, Presences
+from manager.apps.services.service_risks import migration_risks
 from manager.backup.cluster.status import backup_status
 from manager.orchestration.tasks.readiness import (
     IN_PROGRESS,
@@ -61,6 +62,14 @@ def before_order(view: View, node: Node, presences: Presences, now: datetime) ->
         or next(_single_copies(view), "")
         or next(_transfers(view, now, node.id), "")
         or next(_absent_members(view, node.id, presences, now), "")
+    )
+
+
+def migration(view: View, node: Node) -> str:
+    """A person can consent to ending it, but a schedule cannot."""
+    names = [risk.service for risk in migration_risks(view, view.tasks_of_node(node.id))]
+    return (
+        f"{first_names(names, _NAMED)} to finish importing or migrating data" if names else ""
     )
 
 

@@ -21,6 +21,7 @@ from manager.state.sidecars import is_living
 from manager.state.view import View, managers_in
 from manager.store.tables import Tables
 from shoal.model.api.reboots import PlannedReboot, RebootPlan
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.defaults import is_job, moves_start_first
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
@@ -55,14 +56,21 @@ def reboot_plan(
             )
         )
         warnings += _warnings(later, node)
-        migrations = migration_risks(today, today.tasks_of_node(node.id))
-        warnings += (risk.message for risk in migrations)
         if node is not nodes[0]:
             warnings += (f"{node.name} waits for {w}" for w in failed_updates(today, node))
     waits_for = before_moves(today, nodes[0], Presences(today), now) if nodes else ""
     return RebootPlan(
-        nodes=tuple(planned), managers=managers, warnings=tuple(warnings), waits_for=waits_for
+        nodes=tuple(planned),
+        managers=managers,
+        warnings=tuple(warnings),
+        waits_for=waits_for,
+        risks=reboot_risks(today, nodes),
     )
+
+
+def reboot_risks(view: View, nodes: Sequence[Node]) -> tuple[RiskyChange, ...]:
+    """Return the risks of rebooting these nodes now."""
+    return tuple(migration_risks(view, (t for n in nodes for t in view.tasks_of_node(n.id))))
 
 
 def _after_moves(today: Tables, node: Node, now: datetime, ids: IdSource) -> View:

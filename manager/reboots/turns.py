@@ -157,6 +157,7 @@ class _Turn:
             return self._enter(RebootPhase.NOT_NEEDED)
         if what := (
             obstacles.before_moves(view, node, self._seen.presences, now)
+            or (self._queue.is_scheduled and obstacles.migration(view, node))
             or obstacles.silent_manager(view, self._seen.silent)
             or self._seen.machine_obstacle
             or ("" if boot else f"node {self._entry.name} to report its boot")

@@ -2,12 +2,14 @@
 
 import argparse
 import shlex
+import sys
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from shoal.cli.confirmation import add_yes_argument, confirm, controlling_terminal, has_terminal
+from shoal.common.error_text import printable
 from shoal.model.apps.consent import needs_consent
-from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.errors import FailedPrecondition
 
 
@@ -26,6 +28,8 @@ class Consent(NamedTuple):
 
 
 NO_CONSENT = Consent()
+Confirmed = Sequence[tuple[str, str]]
+"""The query parameters with which a request accepts kinds of risky changes."""
 
 
 def add_consent_arguments(parser: argparse.ArgumentParser) -> None:
@@ -42,6 +46,22 @@ def add_consent_arguments(parser: argparse.ArgumentParser) -> None:
 
 def consent_of(arguments: argparse.Namespace) -> Consent:
     return Consent(arguments.yes, arguments.accept, arguments.command_line)
+
+
+async def accepted(risks: Sequence[RiskyChange], given: Consent) -> Confirmed:
+    """Get consent to the risks of a manager's forecast, and print those that need no question.
+
+    The manager checks the request again, so a kind that has appeared since then stops it.
+    """
+    lacking = [risk for risk in risks if not given.covers(risk)]
+    for risk in risks:
+        if risk not in lacking:
+            print(printable(risk.warning), file=sys.stderr)
+    if lacking:
+        await ask_for_consent(lacking, given)
+    seen = (risk.kind for risk in risks if needs_consent(risk))
+    kinds = dict.fromkeys((*seen, *(RiskKind if given.yes else given.kinds)))
+    return [("confirmed", str(kind)) for kind in kinds]
 
 
 async def ask_for_consent(risks: Sequence[RiskyChange], given: Consent) -> None:

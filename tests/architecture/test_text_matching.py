@@ -64,7 +64,7 @@ NO_DECISIONS = {
     "the field holds a tag, not a message": (
         "manager/apps/plan/placement/member_notices.py:_shared",
         "manager/backup/volumes/catalog.py",
-        "shoal/cli/node/removal.py:lost_data",
+        "manager/api/live/removal_risks.py:_of_volumes",
     ),
 }
 PERMITTED = {*ADAPTERS, *(place for places in NO_DECISIONS.values() for place in places)}

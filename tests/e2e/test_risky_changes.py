@@ -99,7 +99,7 @@ def test_risky_changes_are_confirmed_and_the_app_is_removed(
     assert "deployed (current)" in shell.run(f"history {APP}")
     check_manual_edits(shell)
     check_other_project(Shell(shell.cluster, tmp_path / "blog"))
-    output = shell.run("node drain m1", status=1, typed="\n")
+    output = shell.run("node drain m1 --dry-run")
     assert f"warning: service {APP}_db: it stops until m1 is active again" in output
     check_removal(shell)
 

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from aiohttp import web
 
-from manager.api.apps.deploys import roll_out
+from manager.api.apps.deploys import ask_to_confirm, roll_out
 from manager.api.backend import Backend
 from manager.apps.api_views.canaries import (
     canaries_of,
@@ -14,6 +14,8 @@ from manager.apps.api_views.canaries import (
     with_traffic,
 )
 from manager.apps.commands.canary_decisions import CanaryDecider
+from manager.apps.plan.container_data import promotion_risks
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
 from manager.apps.rollout.following import Follower
 from manager.apps.services.service_risks import canary_risks
 from shoal.common.aio.concurrent import run_by_key
@@ -22,6 +24,7 @@ from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.canaries import CanaryDecision
 from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.canary.records import CanaryMode
 from shoal.model.traffic import Traffic
 
@@ -50,24 +53,34 @@ class CanaryHandlers:
 
     @handles(shoal_routes.CANARY_PROMOTE)
     async def promote(self, call: Call) -> web.StreamResponse:
-        return await self._decide(call, CanaryDecider.promote, _COUNTER_SECONDS)
+        backend = self._backend
+        await backend.operations.barrier.wait()
+        view, app = backend.operations.memory, call.parts["app"]
+        risks = await promotion_risks(view, app, backend.ask_agent)
+        return await self._decide(call, CanaryDecider.promote, _COUNTER_SECONDS, risks)
 
     @handles(shoal_routes.CANARY_ABORT)
     async def abort(self, call: Call) -> web.StreamResponse:
-        # It must not wait for counts, or for the answer to a question.
+        await self._backend.operations.barrier.wait()
+        # It waits neither for counts nor for nodes. A candidate that migrates has no visitors.
         risks = canary_risks(self._backend.operations.memory, call.parts["app"])
-        return await self._decide(call, CanaryDecider.abort, 0, [r.warning for r in risks])
+        return await self._decide(call, CanaryDecider.abort, 0, risks)
 
     async def _decide(
         self,
         call: Call,
         decide: Callable[[CanaryDecider], Awaitable[int]],
         seconds: float,
-        warnings: Iterable[str] = (),
+        risks: Iterable[RiskyChange],
     ) -> web.StreamResponse:
         backend, app = self._backend, call.parts["app"]
         request = await call.body(CanaryDecision)
-        await backend.operations.barrier.wait()
+        found = identified(backend.operations.sealer, app, risks)
+        try:
+            told = require_consent(backend.operations.memory, found, request.confirmed)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
+        warnings = [risk.warning for risk in told]
         traffic = await self._traffic(app, seconds)
         version = await decide(
             CanaryDecider(

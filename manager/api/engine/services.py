@@ -21,6 +21,7 @@ from manager.operations.services import ServiceUpdate
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.serving import TaskCounts, count_tasks
 from manager.volumes.replication.notices import replication_notices
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version
@@ -130,8 +131,22 @@ class ServiceHandlers:
 
     @handles(docker_routes.SERVICE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
+        if call.texts("confirmed"):  # Docker's clients send none, and are not stopped
+            await self._require_consent(call)
         await self._versions.remove(call.parts["id"])
         return call.empty(200)
+
+    async def _require_consent(self, call: Call) -> None:
+        await import_in_thread("manager.api.query_consent")
+        await import_in_thread("manager.apps.plan.container_data")
+        from manager.api.query_consent import require_query_consent
+        from manager.apps.plan.container_data import removal_risks
+
+        operations = self._backend.operations
+        await operations.barrier.wait()
+        service = find_service(operations.memory, call.parts["id"])
+        risks = await removal_risks(operations.memory, service, self._backend.ask_agent)
+        require_query_consent(operations, call, risks)
 
 
 def _service_with_context(

@@ -1,6 +1,7 @@
 """`/shoal/v1/nodes` and `/shoal/v1/inventory`; `shoal.model.api.hosts` lists the routes."""
 
 import asyncio
+from collections.abc import Sequence
 from shlex import quote
 
 import msgspec
@@ -14,7 +15,10 @@ from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, read_containers, read_inventory
+from manager.api.live.removal_risks import removal_risks
+from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
 from manager.apps.plan.container_data import node_data_risks
+from manager.apps.services.drain_risks import drain_risks
 from manager.operations.lookup import find_node
 from manager.operations.volume_reports import await_removal_report
 from manager.store.tables import tables_of
@@ -24,17 +28,20 @@ from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.hosts import (
     AvailabilityChange,
+    HostForecast,
     Inventory,
     LabelForecast,
     NodeLabels,
     Pruned,
 )
 from shoal.model.api.routes import shoal_routes
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Node
-from shoal.model.states import NodeRole
+from shoal.model.states import Availability, NodeRole
 
 _FORECASTS = {"drain": drain_forecast, "loss": loss_forecast}
+_REMOVAL = "removal"
 _PRUNES = (
     "/build/prune?all=1",
     build_target("/images/prune", query={"filters": '{"dangling":["false"]}'}),
@@ -55,18 +62,36 @@ class HostHandlers:
 
     @handles(shoal_routes.NODE_FORECAST)
     async def forecast(self, call: Call) -> web.StreamResponse:
-        if (forecast := _FORECASTS.get(event := call.text("event"))) is None:
-            raise InvalidArgument(f"event: must be drain or loss, not {event!r}", field="event")
+        if (event := call.text("event")) not in (*_FORECASTS, _REMOVAL):
+            raise InvalidArgument(
+                f"event: must be drain, loss or removal, not {event!r}", field="event"
+            )
         await self._backend.catch_up(call)
         node = find_node(self._view, call.parts["id"])
+        if event == _REMOVAL:
+            others = (find_node(self._view, name) for name in call.texts("also"))
+            risks = await self._removal_risks(list({n.id: n for n in (node, *others)}.values()))
+            return call.json(
+                HostForecast(services=(), loses_quorum=False, notices=(), risks=risks)
+            )
+        # Only on request: an open dashboard page repeats its forecast.
+        searches = event == "drain" and call.flag("search")
+        return call.json(await self._forecast(event, node, searches=searches))
+
+    async def _forecast(self, event: str, node: Node, *, searches: bool) -> HostForecast:
         today = await asyncio.to_thread(tables_of, self._view.objects())
         now, ids = self._backend.clock.now(), self._backend.operations.ids
-        found = await asyncio.to_thread(forecast, today, node, now, ids)
-        # Only on request: an open dashboard page repeats its forecast.
-        if event == "drain" and call.flag("search"):
+        found = await asyncio.to_thread(_FORECASTS[event], today, node, now, ids)
+        if searches:
             lost = await node_data_risks(self._view, node.id, self._backend.ask_agent)
             found = replace(found, risks=(*found.risks, *lost))
-        return call.json(found)
+        return found
+
+    async def _removal_risks(self, nodes: Sequence[Node]) -> tuple[RiskyChange, ...]:
+        drains = {node.id: await self._forecast("drain", node, searches=True) for node in nodes}
+        agents = self._backend.agents
+        volumes = await read_inventory(self._view, agents, "volumes", of_silent_nodes=True)
+        return tuple(dict.fromkeys(removal_risks(self._view, nodes, drains, volumes)))
 
     @handles(shoal_routes.NODE_LABEL_FORECAST)
     async def label_forecast(self, call: Call) -> web.StreamResponse:
@@ -79,23 +104,34 @@ class HostHandlers:
     async def availability(self, call: Call) -> web.StreamResponse:
         wanted = await call.body(AvailabilityChange)
         node = await self._node(call)
+        if wanted.availability == Availability.DRAIN != node.spec.availability:
+            lost = await node_data_risks(self._view, node.id, self._backend.ask_agent)
+            risks = (*drain_risks(self._view, node), *lost)
+            require_query_consent(self._backend.operations, call, risks, OF_OLD_CLIENT)
+            node = await self._node(call)  # the search takes time
         spec = replace(node.spec, availability=wanted.availability)
         await self._nodes.update(node.id, spec, node.version)
         return call.empty(204)
 
     @handles(shoal_routes.NODE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
+        risks = await self._removal_risks([await self._absent_node(call)])
+        require_query_consent(self._backend.operations, call, risks)
+        node = await self._absent_node(call)  # it may have returned meanwhile
+        if node.spec.role == NodeRole.MANAGER:
+            spec = replace(node.spec, role=NodeRole.WORKER.value)
+            await self._nodes.update(node.id, spec, node.version)
+        await self._nodes.remove(node.id, force=True)
+        return call.empty(204)
+
+    async def _absent_node(self, call: Call) -> Node:
         node = await self._node(call)
         if node.is_connected and not node.left:
             raise Conflict(
                 f"node {node.name} is up: `shoal node rm {quote(node.name)}` moves its tasks,"
                 " and then removes it; the cluster loses its volumes"
             )
-        if node.spec.role == NodeRole.MANAGER:
-            spec = replace(node.spec, role=NodeRole.WORKER.value)
-            await self._nodes.update(node.id, spec, node.version)
-        await self._nodes.remove(node.id, force=True)
-        return call.empty(204)
+        return node
 
     @handles(shoal_routes.NODE_PRUNE)
     async def prune(self, call: Call) -> web.StreamResponse:

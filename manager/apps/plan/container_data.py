@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.services.drain_risks import left_snapshots
 from manager.apps.services.service_risks import stop_risks
 from manager.state.lifecycle import container_data as rule
 from manager.state.sidecars import linked_services
@@ -16,13 +17,14 @@ from shoal.common.aio.concurrent import run_all
 from shoal.model.api.host_usage import SEARCH_SECONDS, HostUsage
 from shoal.model.api.routes.shoal_routes import HOST_USAGE
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.model.volumes.container_data import FoundData
+from shoal.model.volumes.container_data import ContainerData, FoundData
 
 _SECONDS = SEARCH_SECONDS + 1
 
@@ -50,6 +52,26 @@ async def deletion_risks(
     return tuple(_risk(service.spec, _deletion(service.spec, own)) for own in found.values())
 
 
+async def removal_risks(view: View, service: Service, ask: AskAgent) -> list[RiskyChange]:
+    """Return the risks of removing one service."""
+    found = await _data_at_risk(view, {service.id: service.spec}, ask)
+    lost = (_risk(service.spec, _deletion(service.spec, own)) for own in found.values())
+    return [*stop_risks(view, [service]), *lost]
+
+
+async def promotion_risks(view: View, app: str, ask: AskAgent) -> list[RiskyChange]:
+    """Return the risks of replacing the old version's containers. The new labels count."""
+    specs: dict[str, ServiceSpec] = {}
+    for service in view.services_of_app(app):
+        canary = view.keyed(Canary, service.id)
+        if canary is not None and canary.phase is CanaryPhase.SERVING:
+            version = view.keyed(AppVersion, f"{app}/{canary.app_version}")
+            new = version.services.get(service.spec.name) if version else None
+            specs[service.id] = replace(service.spec, labels=(new or service.spec).labels)
+    found = await _data_at_risk(view, specs, ask)
+    return [_risk(specs[key], _replacement(specs[key], own)) for key, own in found.items()]
+
+
 async def has_data_now(view: View, service: Service, ask: AskAgent) -> bool:
     """Whether a new search finds data. The one in a node's report may be an hour old."""
     members = (service, *linked_services(view, service.spec))
@@ -71,13 +93,19 @@ async def node_data_risks(view: View, node: NodeID, ask: AskAgent) -> tuple[Risk
     """Return the risks of draining a node. It has several apps, so they give full names."""
     services = (view.service(task.service_id) for task in view.tasks_of_node(node))
     specs: dict[str, ServiceSpec] = {s.id: s.spec for s in services if s is not None}
-    found = await _data_at_risk(view, specs, ask, only_on=node)
-    texts = {specs[key].name: _replacement(specs[key], own) for key, own in found.items()}
+    reports = await _search(view, specs, ask, only_on=node)
+    found = _at_risk(specs, reports)
+    texts = {(specs[key].name, _replacement(specs[key], own)) for key, own in found.items()}
+    texts.update(
+        (specs[data.service].name, text)
+        for data in reports
+        for text in left_snapshots(view, node, data)
+    )
     return tuple(
         RiskyChange(
             kind=RiskKind.OUTSIDE_VOLUMES, service=name, message=f"service {name}: {text}"
         )
-        for name, text in sorted(texts.items())
+        for name, text in sorted(texts)
     )
 
 
@@ -135,13 +163,19 @@ def _deletion(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
 
 
 async def _data_at_risk(
+    view: View, services: Mapping[str, ServiceSpec], ask: AskAgent
+) -> dict[str, list[FoundData]]:
+    """Return the data in running containers by service ID, as far as nodes respond."""
+    return _at_risk(services, await _search(view, services, ask))
+
+
+async def _search(
     view: View,
     services: Mapping[str, ServiceSpec],
     ask: AskAgent,
     *,
     only_on: NodeID | None = None,
-) -> dict[str, list[FoundData]]:
-    """Return the data in running containers by service ID, as far as nodes respond."""
+) -> list[ContainerData]:
     specs = {key: spec for key, spec in services.items() if rule.is_checked(view, spec)}
     of_nodes: dict[NodeID, set[str]] = {}
     for service_id in specs:
@@ -153,12 +187,16 @@ async def _data_at_risk(
         queries.read_or_none(node, _target(asked), HostUsage)
         for node, asked in of_nodes.items()
     )
+    reports = (data for usage in usages if usage for data in usage.container_data)
+    return [data for data in reports if data.service in specs and data.ended_at is None]
+
+
+def _at_risk(
+    specs: Mapping[str, ServiceSpec], reports: Iterable[ContainerData]
+) -> dict[str, list[FoundData]]:
     found: dict[str, list[FoundData]] = {}
-    for data in (data for usage in usages if usage for data in usage.container_data):
-        if data.service in specs and data.ended_at is None:
-            found.setdefault(data.service, []).extend(
-                rule.at_risk(specs[data.service], data).found
-            )
+    for data in reports:
+        found.setdefault(data.service, []).extend(rule.at_risk(specs[data.service], data).found)
     return {key: sorted(own, key=lambda data: data.path) for key, own in found.items() if own}
 
 

@@ -16,22 +16,26 @@ from manager.orchestration.scheduler.volume_advice import (
 from manager.orchestration.scheduler.volume_groups import move_command, moving_together
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
+from manager.state.lifecycle.container_data import is_expendable
 from manager.state.member_groups import group_of
 from manager.state.service_steps import ServiceSteps
 from manager.state.serving import gets_requests
-from manager.state.view import View
+from manager.state.view import View, adopted_volumes
 from manager.volumes.replication.status import why_no_failover
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.members.groups import MemberGroup
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import Mode, mode_of
+from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task
-from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.shoal_labels import UNPIN_PATHS, abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.container_data import ContainerData
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import volumes_of_task
 from shoal.model.volumes.locations import VolumeClaim
+from shoal.model.volumes.written_volumes import AppImageVolumes
 
 
 def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
@@ -41,17 +45,40 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
         return (*migrations, *_of_lost_node(view, node))
     risks = {
         RiskyChange(
-            kind=RiskKind.DRAIN,
-            service=service.spec.name,
-            message=f"service {service.spec.name}: {text}",
+            kind=kind, service=service.spec.name, message=f"service {service.spec.name}: {text}"
         )
         for task in view.tasks_of_node(node.id)
         if task.wanted and not task.ended
         if (service := view.service(task.service_id)) is not None
         if mode_of(service.spec) is Mode.REPLICATED
-        for text in _effects(view, service, task, node)
+        for kind, text in _effects(view, service, task, node)
     }
     return (*migrations, *sorted(risks, key=lambda risk: risk.message))
+
+
+def left_snapshots(view: View, node_id: NodeID, data: ContainerData) -> Iterator[str]:
+    """Describe the snapshots of Redis that stay behind if a container's task leaves its node.
+
+    They do not pin the service, so that a cache still fails over.
+    """
+    service, node = view.service(ServiceID(data.service)), view.node(node_id)
+    if service is None or node is None:
+        return
+    spec, pinning = service.spec, pinning_paths(view, service)
+    kept = record.names if (record := adopted_volumes(view, service)) else {}
+    for snapshot in data.snapshots:
+        path = snapshot.anonymous_volume
+        if path in pinning or is_expendable(spec, snapshot):
+            continue
+        source = f"{app_of(spec.labels)}/{short_name(spec)}:{snapshot.path}"
+        keep = f"shoal cp {quote(source)} ."
+        if path in kept:
+            keep = move_command(view, (kept[path],), node, "NODE")
+        yield (
+            f"Redis has saved {snapshot.path}, and on another node it starts without that file."
+            f" To keep it, first run `{keep}`. If it is a cache, add the label"
+            f" {UNPIN_PATHS}={path}"
+        )
 
 
 def dispensable_members(view: View, node: Node) -> Iterator[str]:
@@ -143,13 +170,18 @@ def _how_to_move(view: View, volumes: tuple[str, ...], node: Node, target: str) 
     )
 
 
-def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[str]:
+def _effects(
+    view: View, service: Service, task: Task, node: Node
+) -> Iterator[tuple[RiskKind, str]]:
     host, mounts = node.name, data_mounts(service.spec, adopted_paths(view, service))
     volumes = volumes_of_task(task, service.spec) if mounts else ()
     if copied := replicated(view, volumes):
         volumes = tuple(name for name in volumes if not replicated(view, (name,)))
         if why := next(filter(None, (why_no_failover(view, v) for v in copied)), ""):
-            yield f"it stops until another node can take over its replicated volumes: {why}"
+            yield (
+                RiskKind.DRAIN,
+                f"it stops until another node can take over its replicated volumes: {why}",
+            )
             return
     written = pinning_paths(view, service)
     is_abandoned = {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels))
@@ -157,14 +189,16 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
         what = f"volume {volumes[0]}" if volumes else f"data in {min(written)}"
         # `shoal volume move` adds the service's other anonymous volumes.
         advice = _advice(view, service, volumes or (written[min(written)],), node)
-        yield f"it stops until {host} is active again, because its {what} is there. {advice}"
+        text = f"it stops until {host} is active again, because its {what} is there. {advice}"
+        yield RiskKind.DRAIN, text
         return
     if pins := pins_of(view, service.spec):
-        yield (
+        text = (
             f"it stops until {host} is active again, because its host path {pins[0].path} is"
             " there. To run it elsewhere, then copy the data to the same path on another node"
             f" and {leave_step(view, service.spec, pins[0]).clause}"
         )
+        yield RiskKind.DRAIN, text
         return
     left = [f"volume {volume}" for volume in volumes]
     for path, storage in mounts.items():
@@ -172,8 +206,14 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
             left.append(storage.description)
         elif not storage.source:
             left.append(f"its anonymous volume at {path}")
-    if left:
-        yield (
-            f"it stops on {host}, and on another node it starts without the data in"
-            f" {' and '.join(left)}"
-        )
+    if not left:
+        return
+    text = f"it stops on {host}, and on another node it starts without the data in"
+    text += f" {' and '.join(left)}"
+    # Data pins the services of `shoal deploy`, so what these leave is empty or given up.
+    if is_abandoned or view.keyed(AppImageVolumes, app_of(service.spec.labels)):
+        yield RiskKind.DRAIN, text
+    else:
+        stay = f"docker service update --constraint-add {quote(f'node.id=={node.id}')}"
+        advice = f"To make it wait for {host}, first run: {stay} {quote(service.spec.name)}"
+        yield RiskKind.VOLUME_DETACHED, f"{text}. {advice}"

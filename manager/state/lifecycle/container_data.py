@@ -64,8 +64,14 @@ def _is_below(path: str, directories: Iterable[str]) -> bool:
 
 def _is_settled_volume(spec: ServiceSpec, data: FoundData) -> bool:
     """Whether the data is in an anonymous volume that is kept or declared expendable."""
-    return bool(data.anonymous_volume) and (
-        has_one_pinned_replica(spec)
+    is_settled = has_one_pinned_replica(spec) or is_expendable(spec, data)
+    return bool(data.anonymous_volume) and is_settled
+
+
+def is_expendable(spec: ServiceSpec, data: FoundData) -> bool:
+    """Whether the service's labels give up this data in an anonymous volume."""
+    return (
+        _is_below(data.path, ignored_paths(spec.labels))
         or not is_on(spec.labels, PIN_VOLUMES, default=True)
         or data.anonymous_volume in unpinned_paths(spec.labels)
     )

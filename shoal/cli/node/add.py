@@ -18,7 +18,7 @@ from shoal.cli.cluster.installation.host_facts import proven_difference
 from shoal.cli.cluster.nodes import Node, list_nodes, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers
 from shoal.cli.confirmation import confirm, has_terminal
-from shoal.cli.node.removal import drain_forecasts, lost_data
+from shoal.cli.node.removal import removal_risks
 from shoal.cli.node.replacement import (
     Replacement,
     describe_replacements,
@@ -116,7 +116,7 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
             )
         losses = []
         if lost:
-            losses = await lost_data(cluster, lost, await drain_forecasts(cluster, lost))
+            losses = [risk.message for risk in await removal_risks(cluster, lost)]
         await _confirm(enrollment, losses, is_confirmed=arguments.yes)
         await enrollment.install(new, cluster)
 

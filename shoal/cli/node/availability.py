@@ -8,8 +8,7 @@ from collections.abc import Sequence
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
-from shoal.cli.confirmation import confirm, has_terminal
-from shoal.cli.consent import add_consent_arguments, ask_for_consent, consent_of
+from shoal.cli.consent import Confirmed, accepted, add_consent_arguments, consent_of
 from shoal.cli.node.drain_wait import DrainWait, stop_seconds
 from shoal.cli.subcommands import Subcommands, add_command, seconds, set_action
 from shoal.cli.tables import print_table
@@ -58,16 +57,18 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     node = await inspect_node(client, arguments.node)
     if node.manager_status and (note := quorum_note(node, await list_nodes(client))):
         print(note, file=sys.stderr)
-    await _confirm_risks(forecast, arguments)
     if arguments.dry_run:
+        for risk in forecast.risks:
+            print(printable(risk.warning), file=sys.stderr)
         print("This was a dry run: nothing was changed.")
         return 0
+    confirmed = await accepted(forecast.risks, consent_of(arguments))
     waits = arguments.wait or arguments.timeout is not None
     unplaced = {service.name for service in forecast.services if service.unplaced}
     moves = DrainWait(client, node, unplaced, forecast.staying)
     if waits:
         await moves.note_tasks()
-    await set_availability(client, arguments.node, Availability.DRAIN)
+    await set_availability(client, arguments.node, Availability.DRAIN, confirmed)
     print(f"Draining {arguments.node}.", flush=True)
     if waits:
         if (seconds := arguments.timeout) is None:
@@ -81,19 +82,6 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
             )
         print(printable(f"Drained {node.name}: its tasks run on other nodes{rest}."))
     return 0
-
-
-async def _confirm_risks(forecast: HostForecast, arguments: argparse.Namespace) -> None:
-    """Ask a person about all risks. A script stops only for those that need consent."""
-    warnings, consent = [risk.warning for risk in forecast.risks], consent_of(arguments)
-    if warnings and has_terminal() and not (arguments.yes or arguments.dry_run):
-        await confirm(warnings)
-        return
-    lacking = [risk for risk in forecast.risks if not consent.covers(risk)]
-    if lacking and not arguments.dry_run:
-        await ask_for_consent(lacking, consent)
-    for warning in warnings:
-        print(printable(warning), file=sys.stderr)
 
 
 def quorum_note(manager: Node, nodes: Sequence[Node]) -> str:
@@ -119,9 +107,11 @@ async def _activate(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-async def set_availability(client: Client, node: str, availability: Availability) -> None:
+async def set_availability(
+    client: Client, node: str, availability: Availability, confirmed: Confirmed = ()
+) -> None:
     body = AvailabilityChange(availability=availability.value)
-    await client.send("POST", NODE_SET_AVAILABILITY.path(id=node), body=body)
+    await client.send("POST", NODE_SET_AVAILABILITY.path(id=node), body=body, query=confirmed)
 
 
 def _print_obstacles(forecast: HostForecast) -> None:

@@ -6,7 +6,8 @@ from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_with_client
-from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.consent import Confirmed, accepted, add_consent_arguments, consent_of
 from shoal.cli.node.reboot_progress import RebootProgress, has_order
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.cli.tables import print_table
@@ -47,7 +48,7 @@ def add_commands(commands: Subcommands) -> None:
         type=lambda text: _OFF if text.strip().lower() in (_OFF, "none") else text,
         help="reboot at these times instead of now, such as '0 4 * * SUN' (UTC); or off",
     )
-    add_yes_argument(parser)
+    add_consent_arguments(parser)
     add_connection_arguments(parser)
     parser.set_defaults(action=_run)
 
@@ -85,12 +86,12 @@ async def _reboot(client: Client, arguments: argparse.Namespace) -> int:
     plan = await client.call("POST", shoal_routes.REBOOT_PLAN.path(), RebootPlan, body=request)
     _print_plan(plan)
     if arguments.dry_run:
-        _warn([*_quorum_warnings(plan), *plan.warnings])
+        _warn([*_quorum_warnings(plan), *plan.warnings, *(r.message for r in plan.risks)])
         if plan.waits_for:
             print(printable(f"At present, it would wait for {plan.waits_for}."))
         print(_DRY_RUN)
         return 0
-    await _confirm(plan, arguments)
+    confirmed = await _confirm(plan, arguments)
     if request.cron:
         path = shoal_routes.REBOOT_SCHEDULE_SET.path()
         _print_schedule((await client.call("POST", path, RebootStatus, body=request)).schedule)
@@ -98,7 +99,7 @@ async def _reboot(client: Client, arguments: argparse.Namespace) -> int:
     if not plan.nodes:
         return 0
     path = shoal_routes.REBOOT_START.path()
-    status = await client.call("POST", path, RebootStatus, body=request)
+    status = await client.call("POST", path, RebootStatus, body=request, query=confirmed)
     print("The cluster carries this out, also without this command.", flush=True)
     if status.queue is not None and not arguments.detach:
         reconnect = partial(connect_as_asked, arguments)
@@ -132,20 +133,19 @@ def _quorum_warnings(plan: RebootPlan) -> list[str]:
     ]
 
 
-async def _confirm(plan: RebootPlan, arguments: argparse.Namespace) -> None:
-    """Without a terminal, only a loss of the quorum that a third manager avoids needs --yes."""
+async def _confirm(plan: RebootPlan, arguments: argparse.Namespace) -> Confirmed:
+    """Ask about the risks, and about a loss of the quorum that a third manager avoids."""
     of_quorum = _quorum_warnings(plan)
-    warnings = [*of_quorum, *plan.warnings]
-    is_risky = warnings or any(node.stops for node in plan.nodes)
-    if is_risky and has_terminal() and not arguments.yes:
-        await confirm([f"warning: {text}" for text in warnings])
-        return
-    _warn(warnings)
+    _warn([*of_quorum, *plan.warnings])
     if of_quorum and plan.managers > 1 and not arguments.yes:
-        raise FailedPrecondition(
-            "nothing was changed: first add a third manager with `shoal node promote NODE`, or"
-            " add --yes to reboot anyway"
-        )
+        if not has_terminal():
+            raise FailedPrecondition(
+                "nothing was changed: first add a third manager with `shoal node promote NODE`,"
+                " or add --yes to reboot anyway"
+            )
+        await confirm(())
+    # A scheduled reboot waits instead.
+    return await accepted(() if arguments.schedule else plan.risks, consent_of(arguments))
 
 
 def _warn(warnings: list[str]) -> None:

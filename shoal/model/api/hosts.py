@@ -2,6 +2,7 @@
 
 GET    /shoal/v1/nodes/ID/forecast?event=drain|loss    HostForecast; changes nothing
        &search=1                       a drain's risks include data outside volumes
+       ?event=removal&also=ID          only the risks of removing this node and the others
 POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
 POST   /shoal/v1/nodes/ID/labels/forecast              NodeLabels -> LabelForecast
 POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not connected
@@ -10,6 +11,8 @@ DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or net
 GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or configs
        ?size=1&all=1                   measures volumes; adds the volumes of down nodes
 GET    /shoal/v1/containers            ContainerList: the standalone containers of all nodes
+
+A drain or removal that needs consent is refused without `?confirmed=KIND` for each such kind.
 """
 
 from collections.abc import Mapping

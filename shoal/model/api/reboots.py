@@ -14,6 +14,7 @@ States, phases and selections have the values of `shoal.model.nodes.reboots`.
 
 from datetime import datetime
 
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON
 
 
@@ -58,12 +59,16 @@ class PlannedReboot(FullJSON, frozen=True, kw_only=True):
 
 
 class RebootPlan(FullJSON, frozen=True, kw_only=True):
-    """The nodes in their order. `waits_for` is what holds back the first one."""
+    """The nodes in their order. `waits_for` is what holds back the first one.
+
+    A request to reboot confirms `risks` with `?confirmed=KIND`.
+    """
 
     nodes: tuple[PlannedReboot, ...]
     managers: int
     warnings: tuple[str, ...] = ()
     waits_for: str = ""
+    risks: tuple[RiskyChange, ...] = ()
 
 
 class RebootRow(FullJSON, frozen=True, kw_only=True):

@@ -76,6 +76,10 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "A task ends that may be importing or migrating data.",
         "The data can stay incomplete.",
     ),
+    RiskKind.NODE_REMOVED: _stops(
+        "A node is removed that has volumes, or that a service or the mesh depends on.",
+        "The cluster loses that data, and the node cannot reconnect.",
+    ),
     RiskKind.JOB_STOPPED: _stops(
         "A service changes while a changed job that it depends on is stopped.",
         "New code would run on data that is not migrated.",

@@ -51,6 +51,7 @@ class RiskKind(StrEnum):
     OTHER_CLUSTER = "other-cluster"
     BACKUP_PASSPHRASE = "backup-passphrase"  # noqa: S105 - the kind's name
     DRAIN = "drain"
+    NODE_REMOVED = "node-removed"
     MIGRATION_ENDED = "migration-ended"
 
 

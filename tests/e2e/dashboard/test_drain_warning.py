@@ -28,6 +28,11 @@ def test_dialog_names_the_file_that_a_drain_would_delete(cluster, dashboard, tmp
         dashboard.go("/hosts/w1")
         dashboard.press("Drain")
         expect(dashboard.dialog).to_contain_text(FILE)
-        dashboard.press("Cancel")
+        dashboard.page.screenshot(path=tmp_path / "drain.png")
+        dashboard.submit()  # the dialog has shown the risk, so no question follows
+        assert (
+            cluster.docker("m1", "node", "inspect", "-f{{.Spec.Availability}}", "w1") == "drain"
+        )
     finally:
+        shoal(cluster, "node", "activate", "w1")
         shoal(cluster, "rm", "diary", "--yes")

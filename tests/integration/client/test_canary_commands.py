@@ -109,7 +109,8 @@ async def test_abort_names_its_version_and_succeeds_if_the_old_one_runs(
     answer(router, "GET", f"{SHOP}/canaries", [HELD])
     answer(router, "GET", SHOP, HOLDING)
     status = await decide(CANARY_ABORT, client, parse(f"abort shop {flags}"))
-    assert (status, decisions) == (0 if is_restored else 1, [CanaryDecision(version=version)])
+    assert status == (0 if is_restored else 1)
+    assert decisions == [CanaryDecision(version=version, confirmed=())]
     assert ("Aborted version 7; shop is at version 6" in capsys.readouterr().out) == is_restored
 
 

@@ -173,7 +173,7 @@ class Owner:
         await self._send("promote", {}, App.promote)
 
     async def abort(self) -> None:
-        await self._send("abort", {}, App.abort)
+        await self._send("abort", {"Confirmed": ["migration-ended"]}, App.abort)
 
     async def env_set(self, name, value, canary="auto") -> None:
         """The value `same` is the stored one, and the canary `later` is `--no-deploy`."""

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from math import inf
 
+from shoal.model.apps.risks import RiskKind
 from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
@@ -197,7 +198,9 @@ class Owner:
                     terminal.show(f"warning: {risk['Message']}")
                 for notice in forecast.get("Notices") or ():
                     terminal.show(notice)
-            await terminal.fetch("POST", f"{path}/availability", {"Availability": availability})
+            yes = "&".join(f"confirmed={kind}" for kind in RiskKind)
+            body = {"Availability": availability}
+            await terminal.fetch("POST", f"{path}/availability?{yes}", body)
         return terminal.command
 
     # -- faults

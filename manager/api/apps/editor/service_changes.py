@@ -1,29 +1,30 @@
 """`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.commands`."""
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from aiohttp import web
 
 from manager.api.backend import Backend
+from manager.api.query_consent import naming_parameters, require_query_consent
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
 from manager.apps.plan.container_data import deletion_risks, restart_risks
-from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
 from manager.apps.services.service_risks import service_risks
 from manager.operations.lookup import find_service
+from manager.orchestration.tasks.readiness import update_state
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.services import SecretChange, ServiceChange
 from shoal.model.api.routes import shoal_routes
-from shoal.model.apps.risks import RiskyChange
-from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import UpdateState
 
+_UNFINISHED = (UpdateState.UPDATING, UpdateState.PAUSED)
 _InApp = Callable[[Fixes], Awaitable[None]]
 
 
@@ -49,12 +50,20 @@ class ChangeHandlers:
 
     @handles(shoal_routes.SERVICE_ROLLBACK)
     async def rollback(self, call: Call) -> web.StreamResponse:
+        view, named = self._operations.memory, await self._named(call)
+        # No plan covers the end of an unfinished update.
+        ended = [s for s in named if owning_app(view, s) and update_state(s) in _UNFINISHED]
+        require_query_consent(
+            self._operations, call, await restart_risks(view, ended, self._ask)
+        )
         return await self._write(call, self._changes.rollback, "rolled back", Fixes.roll_back)
 
     @handles(shoal_routes.SERVICE_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:
         view, services = self._operations.memory, await self._named(call)
-        self._require_consent(call, await restart_risks(view, services, self._ask))
+        require_query_consent(
+            self._operations, call, await restart_risks(view, services, self._ask)
+        )
         return await self._write(call, self._changes.restart, "restarted", Fixes.restart)
 
     @handles(shoal_routes.SERVICE_CHANGE)
@@ -92,7 +101,7 @@ class ChangeHandlers:
         for group in groups.values():
             app = self._fixes(call, group)
             if key := app.stored_secret(wanted.name):
-                with _naming_parameters():
+                with naming_parameters():
                     await app.set_secret(key, wanted.value)
             else:
                 app.check_may_edit()  # before a secret is created for it
@@ -126,12 +135,6 @@ class ChangeHandlers:
             confirmed=tuple(call.texts("confirmed")),
         )
 
-    def _require_consent(self, call: Call, risks: Iterable[RiskyChange]) -> None:
-        """Check a change that no plan of an app covers."""
-        found = identified(self._operations.sealer, "", risks)
-        with _naming_parameters():
-            require_consent(self._operations.memory, found, call.texts("confirmed"))
-
     async def _write(
         self, call: Call, change: Decide, done: str, in_app: _InApp
     ) -> web.StreamResponse:
@@ -145,21 +148,13 @@ class ChangeHandlers:
         groups = self._by_app(services)
         standalone = groups.pop("", ())
         view = self._operations.memory
-        self._require_consent(
-            call, (r for own in standalone for r in service_risks(view, own, change(own).spec))
+        require_query_consent(
+            self._operations,
+            call,
+            (r for own in standalone for r in service_risks(view, own, change(own).spec)),
         )
         for group in groups.values():
-            with _naming_parameters():
+            with naming_parameters():
                 await in_app(self._fixes(call, group))
         for service in standalone:
             await self._changes.write(service, change, done)
-
-
-@contextmanager
-def _naming_parameters() -> Iterator[None]:
-    """Say in a refusal for lack of consent how these routes take it."""
-    try:
-        yield
-    except UnconfirmedRisks as error:
-        query = "&".join(dict.fromkeys(f"confirmed={risk.kind}" for risk in error.risks))
-        raise Conflict(f"{error}. Nothing was changed; to go on anyway, add {query}") from error

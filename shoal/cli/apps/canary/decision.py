@@ -13,6 +13,7 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_progress_mode_argument
 from shoal.cli.apps.targets import app_status, named_app
 from shoal.cli.client.api import Client
+from shoal.cli.consent import add_consent_arguments, consent_of
 from shoal.cli.subcommands import set_action
 from shoal.model.api.apps.canaries import CanaryDecision
 from shoal.model.api.apps.deploys import Verdict
@@ -30,6 +31,7 @@ def add_decision_arguments(parser: argparse.ArgumentParser, route: Route) -> Non
         help="fail if the canary runs another version, as after someone else's deploy",
     )
     add_progress_mode_argument(parser)
+    add_consent_arguments(parser)
     add_app_argument(parser)
     set_action(parser, partial(decide, route))
 
@@ -42,7 +44,7 @@ async def decide(route: Route, client: Client, arguments: argparse.Namespace) ->
     running = (service.canary for service in (await app_status(client, app)).services)
     latest = max((canary.version for canary in running if canary), default=0)
     decision = CanaryDecision(version=arguments.version or latest)
-    rollout = RolloutClient(client, app)
+    rollout = RolloutClient(client, app, consent_of(arguments))
 
     async def work() -> Verdict:
         title = f"Promoting {app}" if promotes else f"Aborting the canary of {app}"

@@ -34,9 +34,13 @@ class CanaryOptions(SwarmJSON, frozen=True, kw_only=True):
 
 
 class CanaryDecision(FullJSON, frozen=True, kw_only=True):
-    """Promotes or aborts all canaries of an app; with `version`, only if they are of it."""
+    """Promotes or aborts all canaries of an app; with `version`, only if they are of it.
+
+    `confirmed` is as in a `DeployRequest`.
+    """
 
     version: int = 0
+    confirmed: tuple[str, ...] | None = None
 
 
 class CanaryStatus(FullJSON, frozen=True, kw_only=True):

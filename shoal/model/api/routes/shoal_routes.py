@@ -244,11 +244,11 @@ NODE_FORECAST = Route(
     "GET", "/shoal/v1/nodes/{id}/forecast", VIEWER, stream=True, feature="hosts"
 )
 """Preview a node's drain or loss: `?event=drain` or `loss`. With `search=1`, the risks of a
-drain include data outside volumes."""
+drain include data outside volumes. `?event=removal` lists the risks of removing the node."""
 NODE_SET_AVAILABILITY = Route(
     "POST", "/shoal/v1/nodes/{id}/availability", ADMIN, feature="hosts"
 )
-"""Set the availability."""
+"""Set the availability. A risky drain needs `?confirmed=KIND`."""
 NODE_LABEL_FORECAST = Route(
     "POST", "/shoal/v1/nodes/{id}/labels/forecast", ADMIN, stream=True, feature="hosts"
 )
@@ -256,7 +256,7 @@ NODE_LABEL_FORECAST = Route(
 NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN, feature="hosts")
 """Delete a node's build cache and all unused images."""
 NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN, feature="hosts")
-"""Remove the node."""
+"""Remove the node. A risky removal needs `?confirmed=KIND`."""
 NODE_REMOVE_ITEM = Route(
     "DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN, feature="hosts"
 )

@@ -11,13 +11,14 @@ from manager.backup.cluster_restore.restorer import steps
 from manager.backup.take_over import paused_work
 from manager.ingress.dns.presence import DnsPresence
 from manager.monitoring.problems.reboots import reboot_problems
-from manager.reboots import requests, schedule, turns
+from manager.reboots import obstacles, requests, schedule, turns
 from manager.reboots.plan import reboot_plan
 from manager.reboots.status import reboot_state
 from manager.store.tables import Tables
 from shoal.model.api.reboots import RebootRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.members.label import CLUSTER_LABEL
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
 from shoal.model.changes import Decision, Group
 from shoal.model.errors import FailedPrecondition
@@ -373,3 +374,13 @@ def test_plan_warns_of_a_grace_period_that_the_shutdown_would_cut(
     view = cluster(*slow_worker(minutes, placement=Placement(constraints=constraints)))
     plan = reboot_plan(view, [view.node("w1")], "m1", at(100), Ids())
     assert any("whole stop grace period" in text for text in plan.warnings) is warns
+
+
+@pytest.mark.parametrize("is_scheduled", [True, False])
+def test_only_a_scheduled_reboot_waits_for_a_migration(is_scheduled, monkeypatch) -> None:
+    risk = RiskyChange(kind="migration-ended", service="db", message="")
+    monkeypatch.setattr(obstacles, "migration_risks", lambda *_: [risk])
+    view = cluster()
+    begin(view, "w1")
+    view.put(replace(view.keyed(RollingReboot, QUEUE), is_scheduled=is_scheduled))
+    assert ("db to finish importing" in run(view, 100).message) == is_scheduled

@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.cli.node.removal import lost_copies
+from manager.api.live.removal_risks import lost_copies
 from shoal.model.api.hosts import Inventory, InventoryItem
 from shoal.model.api.replicated_volumes import (
     CopyState,

@@ -1,14 +1,13 @@
-import { ApiError, call, get, path } from "@/api/client";
+import { ApiError, call, path } from "@/api/client";
 import type { RiskyChange } from "@/api/wire/api.apps.services";
-import type { ServiceRow } from "@/api/wire/api.live_state";
 
 const NEEDS_FORCE = /^this (.*); to do it anyway, add force=1$/;
-const NEEDS_CONSENT = /^(.*)\. Nothing was changed; to go on anyway, add (confirmed=\S+)$/s;
+const NEEDS_CONSENT = /^(.*)\. Nothing was changed; to go on anyway, add (confirmed=\S+)( \(.*\))?$/s;
 
 const withQuery = (route: string, query: string) => `${route}${route.includes("?") ? "&" : "?"}${query}`;
 
 /** The route of a one-step change, with consent to the risks that the user has seen. */
-export const accepting = (route: string, risks: RiskyChange[]) =>
+export const accepting = (route: string, risks: Pick<RiskyChange, "Kind">[]) =>
   risks.reduce((longer, { Kind }) => withQuery(longer, path`confirmed=${Kind}`), route);
 
 /** Like `call`, but asks the user if the change needs consent, or would end a deploy or a canary. */
@@ -36,11 +35,3 @@ function confirmAll(messages: string[]): void {
 
 /** Fails unless the user agrees to the risks, whatever their kinds. */
 export const confirmRisks = (risks: RiskyChange[]) => confirmAll(risks.map(({ Message }) => Message));
-
-/** Asks before a change that ends all tasks of a service, as scaling it to 0 would. Returns the risks. */
-export async function confirmEnd({ ID, App, Mode }: ServiceRow): Promise<RiskyChange[]> {
-  if (!App || Mode !== "replicated") return [];
-  const risks = await get<RiskyChange[]>(path`/shoal/v1/services/${ID}/risks?replicas=0`);
-  confirmRisks(risks);
-  return risks;
-}

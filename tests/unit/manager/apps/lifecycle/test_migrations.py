@@ -209,7 +209,10 @@ async def test_each_command_that_ends_a_migrating_task_says_so_first(shop):
         await shop.risks(with_data(), remove_orphans=True),
         [risk.message for risk in await restart_risks(view, services, shop.answer)],
         [risk.message for risk in drain_risks(view, node)],
-        reboot_plan(tables_of(view.objects()), [node], None, now, ids).warnings,
+        [
+            r.message
+            for r in reboot_plan(tables_of(view.objects()), [node], None, now, ids).risks
+        ],
         (await shop.remover.plan()).warnings,
     ):
         assert [m.partition(":")[0] for m in messages if RISK in m] == ["service web"]

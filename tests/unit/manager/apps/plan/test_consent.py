@@ -2,9 +2,10 @@
 
 import asyncio
 import json
+import re
 import shlex
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, contextmanager
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
@@ -12,17 +13,22 @@ from unittest.mock import patch
 import msgspec
 import pytest
 
+import manager
 from manager.api.app import cluster_api
 from manager.apps.plan import pipeline
 from shoal.cli.apps.progress.display import PlainDisplay
+from shoal.cli.client.api import Client as CommandClient
+from shoal.cli.git_job.deploy import _RisksFound as RisksFound
 from shoal.cli.git_job.deploy import _Rollout as JobRollout
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.engine_http.unix_client import UnixClient
+from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.routes.shoal_routes import APP_SCALE
 from shoal.model.apps.consent import CONSENT, needs_consent
 from shoal.model.apps.risks import RiskKind, RiskyChange
-from shoal.model.errors import FailedPrecondition
 from shoal.model.git.jobs import DeployCommit
 from tests.advice import Done
 from tests.simulation.advice.terminal import run_shoal
@@ -43,6 +49,7 @@ STOPS = {
     RiskKind.IGNORED_OVERRIDE: True,
     RiskKind.FILE_SERVED: True,
     RiskKind.MIGRATION_ENDED: True,
+    RiskKind.NODE_REMOVED: True,
     RiskKind.JOB_STOPPED: True,
     RiskKind.OTHER_PROJECT: True,
     RiskKind.OTHER_CLUSTER: True,
@@ -59,13 +66,23 @@ STOPS = {
 }
 
 
+FORCING = Path(manager.__file__).parent / "dashboard/web/src/api/forcing.ts"
+QUESTION = re.compile(
+    re.findall(r"NEEDS_CONSENT = /(.*)/s;", FORCING.read_text())[0], re.DOTALL
+)
+
+
+def _message(answer: str) -> str:
+    return json.loads(answer)["message"] if answer else ""
+
+
 class Owner:
     """Reaches the real handlers with the real command, or with a bare request."""
 
     def __init__(self, shop: AppCluster, accept, folder: Path) -> None:
         self.shop, self._accept, self._folder = shop, accept, folder
 
-    async def _connect(self):
+    async def connect(self):
         return connect(self._accept)
 
     def write(self, document: dict) -> None:
@@ -75,14 +92,22 @@ class Owner:
         (self._folder / name).write_text(text)
 
     async def shoal(self, line: str, typed: str = "") -> Done:
-        return await run_shoal(shlex.split(line), typed, self._folder, self._connect)
+        return await run_shoal(shlex.split(line), typed, self._folder, self.connect)
 
-    async def post(self, path: str, body: dict) -> str:
-        request = Request(
-            "POST", f"/shoal/v1/{path}", [JSON_CONTENT], msgspec.json.encode(body)
-        )
-        async with Client("manager", self._connect).send(request) as response:
+    async def post(self, path: str, body: dict, method: str = "POST") -> str:
+        target = path if path.startswith("/") else f"/shoal/v1/{path}"
+        request = Request(method, target, [JSON_CONTENT], msgspec.json.encode(body))
+        async with Client("manager", self.connect).send(request) as response:
             return (await response.read()).decode()
+
+    async def press(
+        self, path: str, body: dict, asks: bool, consents: bool, method: str = "POST"
+    ) -> None:
+        """Like `callAsking` of the page, with its own pattern of a refusal."""
+        question = QUESTION.match(_message(await self.post(path, body, method)))
+        assert (question is not None) == asks
+        if question and consents:
+            await self.post(f"{path}{'&' if '?' in path else '?'}{question[2]}", body, method)
 
     def specs(self) -> list:
         return [service.spec for service in self.shop.memory.services()]
@@ -129,12 +154,54 @@ async def service_route(owner: Owner, count: int, kind: str, consents: bool) -> 
     assert (f"add confirmed={kind}" in answer) == (STOPS[kind] and not consents)
 
 
+async def dashboard_stream(owner: Owner, count: int, kind: str, consents: bool) -> None:
+    """Like `Changes.send` of the page, which repeats a request with the IDs of its risks."""
+    body = {"Replicas": {"web": count}, "Confirmed": []}
+    first = json.loads((await owner.post("apps/shop/scale", body)).splitlines()[0])
+    ids = [risk["ID"] for risk in first.get("Unconfirmed") or ()]
+    assert len(ids) == STOPS[kind]
+    if consents:
+        await owner.post("apps/shop/scale", body | {"Confirmed": ids})
+
+
+async def dashboard_button(owner: Owner, count: int, kind: str, consents: bool) -> None:
+    await owner.press("services/shop_web/change", {"Replicas": count}, STOPS[kind], consents)
+
+
+async def git_job(owner: Owner, count: int, kind: str, consents: bool) -> None:
+    """An admin's `shoal git sync --yes` gives the next job the IDs of the waiting risks."""
+
+    async def attempt(confirmed: tuple[str, ...]) -> tuple[str, ...]:
+        work = DeployCommit(
+            app="shop", branch="", commit="", token="", request_id="", confirmed=confirmed
+        )
+        async with aclosing(CommandClient("manager", "unused")) as client:
+            job = JobRollout(client, "shop", work)
+            with suppress(RisksFound):
+                await job.follow(
+                    APP_SCALE, ScaleRequest(replicas={"web": count}), PlainDisplay()
+                )
+        return tuple(job.risks)
+
+    with patch.object(UnixClient, "_open", lambda _: owner.connect()):
+        waiting = await attempt(())
+        assert len(waiting) == STOPS[kind]
+        if consents:
+            await attempt(waiting)
+
+
+CLIENTS = [
+    *(script, person, without_confirmed, service_route),
+    *(dashboard_stream, dashboard_button, git_job),
+]
+
+
 def test_each_kind_has_a_row() -> None:
     assert set(STOPS) == set(CONSENT) == set(RiskKind)
     assert needs_consent(RiskyChange(kind="of-a-later-release", service="", message=""))
 
 
-@pytest.mark.parametrize("client", [script, person, without_confirmed, service_route])
+@pytest.mark.parametrize("client", CLIENTS)
 def test_change_is_written_only_with_consent(client) -> None:
     @simulated
     async def run(shop: AppCluster) -> None:
@@ -153,27 +220,25 @@ def test_change_is_written_only_with_consent(client) -> None:
     run()
 
 
-@pytest.mark.parametrize("kind", STOPS)
-async def test_git_job_waits_for_consent(kind: RiskKind) -> None:
-    risk = RiskyChange(kind=kind, service="web", message="data is at stake", id="1f")
-    for confirmed in ((), ("1f",)):
-        work = DeployCommit(
-            app="shop", branch="", commit="", token="", request_id="", confirmed=confirmed
-        )
-        job = JobRollout(None, "shop", work)
-        if STOPS[kind] and not confirmed:
-            with pytest.raises(FailedPrecondition, match="wait for an admin"):
-                await job.confirm_risks([risk], PlainDisplay())
-        else:
-            await job.confirm_risks([risk], PlainDisplay())
-            assert job.confirmed == ("1f",)
+@simulated
+async def test_rollback_after_a_stopped_deploy_changes_nothing(shop: AppCluster) -> None:
+    await shop.deploy(project(web="first"))
+    async with owner_of(shop) as owner:
+        for kind in (kind for kind, stops in STOPS.items() if stops):
+            await shop.deploy(project(web=f"before-{kind}"))
+            before = owner.specs(), shop.versions(), shop.running("web")
+            owner.write(project(web="risky"))
+            with at_risk(kind):
+                assert (await owner.shoal("deploy")).status == 1, kind
+            assert "already runs" in (await owner.shoal("rollback")).output, kind
+            assert (owner.specs(), shop.versions(), shop.running("web")) == before, kind
 
 
 @simulated
 async def test_stopped_deploy_leaves_nothing_to_roll_back(shop: AppCluster) -> None:
     async with owner_of(shop) as owner:
-        for variable in "12":
-            owner.write(database(environment={"A": variable}))
+        for command in "12":
+            owner.write(database(command=[command]))
             assert (done := await owner.shoal("deploy")).status == 0, done.output
         before = owner.specs()
         owner.write(database(mount("other")))

@@ -2,10 +2,10 @@
 
 import pytest
 
+from manager.api.live.removal_risks import lost_paths
 from shoal.cli.__main__ import build_parser
 from shoal.cli.cluster import layout
 from shoal.cli.cluster.host_options import options_of_hosts, with_ssh_address
-from shoal.cli.node.removal import lost_paths
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import InvalidArgument
 from shoal.model.mesh import MeshPeer

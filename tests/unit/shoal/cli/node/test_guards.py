@@ -69,10 +69,8 @@ async def test_rm_warns_of_a_ready_node_that_does_not_list_its_volumes(
         aclosing(Client("manager", str(tmp_path / "manager.sock"))) as client,
     ):
         nodes = await removal.find_nodes(client, ["w1"])
-        (warning,) = await removal._losses(
-            client, nodes, await removal.drain_forecasts(client, nodes)
-        )
-    assert warning.startswith("w1 did not list its volumes")
+        (risk,) = await removal.removal_risks(client, nodes)
+    assert risk.message.startswith("w1 did not list its volumes")
 
 
 @pytest.mark.parametrize(("cluster", "is_kept"), [("restored", True), ("", False)])

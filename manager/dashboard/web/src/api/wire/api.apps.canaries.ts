@@ -2,6 +2,7 @@
 
 export interface CanaryDecision {
   Version: number;
+  Confirmed: string[] | null;
 }
 
 export interface CanaryOptions {

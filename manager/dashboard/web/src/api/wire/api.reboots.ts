@@ -5,6 +5,7 @@ export interface RebootPlan {
   Managers: number;
   Warnings: string[];
   WaitsFor: string;
+  Risks: RiskyChange[];
 }
 
 export interface PlannedReboot {
@@ -15,6 +16,14 @@ export interface PlannedReboot {
   Stops: string[];
   Restarts: string[];
   LosesQuorum: boolean;
+}
+
+export interface RiskyChange {
+  Kind: string;
+  Service: string;
+  Message: string;
+  ID: string;
+  OnlyTells: boolean;
 }
 
 export interface RebootRequest {

@@ -40,7 +40,7 @@ export function Forecast({
                 <strong>{verdict}</strong> {found.Notices.join(" ")}
               </span>
             </Notice>
-            <Risks risks={found.Risks ?? []} />
+            <ShownRisks {...found} />
             {found.Services.map((service) => (
               <Outcome key={service.Name} service={service} />
             ))}
@@ -48,6 +48,24 @@ export function Forecast({
         );
       }}
     </Loaded>
+  );
+}
+
+/** What the cluster would lose with a node. */
+export function RemovalRisks({ node }: { node: NodeRow }) {
+  const forecast = useGet<HostForecast>(path`/shoal/v1/nodes/${node.ID}/forecast?event=removal`);
+  return <Loaded from={forecast}>{(found) => <ShownRisks {...found} />}</Loaded>;
+}
+
+/** Submitting the form consents to the kinds that it shows, which are its `confirmed` fields. */
+function ShownRisks({ Risks: risks = [] }: HostForecast) {
+  return (
+    <>
+      <Risks risks={risks} />
+      {risks.map(({ Kind }) => (
+        <input type="hidden" name="confirmed" value={Kind} />
+      ))}
+    </>
   );
 }
 

@@ -1,9 +1,10 @@
 // Admin actions on a node: change its availability, role or labels, or remove it.
 import { get, path, post } from "@/api/client";
+import { accepting, callAsking } from "@/api/forcing";
 import type { NodeRow } from "@/api/wire/api.live_state";
 import { link, navigate } from "@/router";
 import { ActionButton, changedTexts, Editing, Field, openedWith } from "@/ui";
-import { Forecast } from "./Forecast";
+import { Forecast, RemovalRisks } from "./Forecast";
 import { isAway } from "./NodeState";
 import { RebootButton } from "./RebootButton";
 
@@ -11,7 +12,11 @@ export function NodeActions({ node }: { node: NodeRow }) {
   const { ID, Name, State, Availability } = node;
   const set = (wanted: string) => () =>
     post(path`/shoal/v1/nodes/${ID}/availability`, { Availability: wanted });
-  const remove = () => post(path`/shoal/v1/nodes/${ID}/remove`).then(() => navigate(link("hosts")));
+  const change = (verb: string, fields: FormData, body?: unknown) => {
+    const shown = fields.getAll("confirmed").map((kind) => ({ Kind: String(kind) }));
+    return callAsking("POST", accepting(path`/shoal/v1/nodes/${ID}/${verb}`, shown), body);
+  };
+  const remove = (fields: FormData) => change("remove", fields).then(() => navigate(link("hosts")));
   return (
     <>
       {Availability !== "active" && (
@@ -38,7 +43,7 @@ export function NodeActions({ node }: { node: NodeRow }) {
           needs="admin"
           shortcut="d"
           confirm={<Forecast node={node} event="drain" searches />}
-          run={set("drain")}
+          run={(fields) => change("availability", fields, { Availability: "drain" })}
           done={`Draining ${Name}`}
         />
       )}
@@ -52,7 +57,12 @@ export function NodeActions({ node }: { node: NodeRow }) {
           title={`Remove ${Name}`}
           needs="admin"
           kind="danger"
-          confirm={<p>To return, the node must join the cluster again. Its volumes remain on its disk.</p>}
+          confirm={
+            <>
+              <p>To return, the node must join the cluster again. Its volumes remain on its disk.</p>
+              <RemovalRisks node={node} />
+            </>
+          }
           run={remove}
           done={`Removed ${Name}`}
         />

@@ -1,6 +1,7 @@
 // Begins a rolling reboot, after showing the manager's plan for it.
 import { useEffect, useState } from "preact/hooks";
 import { post } from "@/api/client";
+import { accepting, callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import { useReading } from "@/api/useGet";
@@ -9,6 +10,7 @@ import type { PlannedReboot, RebootPlan, RebootRequest } from "@/api/wire/api.re
 import { messageOf, sentence } from "@/format";
 import { takeQuery } from "@/router";
 import { Badge, FormDialog, Loaded, Notice, Switch, toast } from "@/ui";
+import { Risks } from "@/views/spec/Risks";
 
 export const REBOOTS = "/shoal/v1/reboots";
 const [NEEDED, ALL] = ["Nodes that need it", "All nodes"];
@@ -34,7 +36,7 @@ function RebootDialog({ node, onClose }: { node?: NodeRow; onClose: () => void }
   const request = node ? { Nodes: [node.ID] } : choice === ALL ? { All: true } : { Needed: true };
   const plan = usePlan(request);
   const begin = async () => {
-    await post(REBOOTS, request);
+    await callAsking("POST", accepting(REBOOTS, plan.data?.Risks ?? []), request);
     toast("The rolling reboot has begun");
   };
   return (
@@ -68,7 +70,7 @@ function usePlan(request: Partial<RebootRequest>) {
   return { ...(answer.subject === subject && answer), reload };
 }
 
-function Plan({ Nodes, Warnings, WaitsFor }: RebootPlan) {
+function Plan({ Nodes, Warnings, WaitsFor, Risks: risks = [] }: RebootPlan) {
   const { cluster } = useLive();
   if (!Nodes.length) return <Notice>No node needs a reboot.</Notice>;
   const own = Nodes.find(({ ID }) => ID === cluster?.Manager);
@@ -84,6 +86,7 @@ function Plan({ Nodes, Warnings, WaitsFor }: RebootPlan) {
       {Warnings.map((text) => (
         <Notice tone="warn">{sentence(text)}</Notice>
       ))}
+      <Risks risks={risks} />
       {WaitsFor && <Notice tone="busy">{`It will first wait for ${WaitsFor}.`}</Notice>}
       {Nodes.map((node) => (
         <Step key={node.ID} {...node} />

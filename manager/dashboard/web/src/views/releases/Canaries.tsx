@@ -115,7 +115,7 @@ function Side({ title, name, image, tasks, share, counts: { Requests, Failed, Sl
 
 /** Both buttons name the version on the screen, so they never act on a newer deploy. */
 function Decisions({ app, canary: { Phase, Version } }: { app: string; canary: CanaryStatus }) {
-  const body = (): CanaryDecision => ({ Version });
+  const body = (): Pick<CanaryDecision, "Version"> => ({ Version });
   // As for `shoal abort`, the deploy's failure is a success unless a service was not restored.
   const aborted = ({ Canaries = [], Failures = [], Status }: Verdict) => {
     const ended = Canaries.filter(({ Phase }) => ["aborted", "rolled back"].includes(Phase));

@@ -1,5 +1,5 @@
 import { path } from "@/api/client";
-import { accepting, callAsking, confirmEnd } from "@/api/forcing";
+import { callAsking } from "@/api/forcing";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { ActionButton, Ago, Card, Facts, type Tone } from "@/ui";
 
@@ -24,10 +24,7 @@ export function Rollout({ service, title, keys }: { service: ServiceRow; title: 
       needs="deployer"
       shortcut={keys ? key : undefined}
       done={`${done} ${service.Name}`}
-      run={async () => {
-        const risks = verb === "rollback" ? await confirmEnd(service) : [];
-        await callAsking("POST", accepting(path`/shoal/v1/services/${service.ID}/${verb}`, risks));
-      }}
+      run={() => callAsking("POST", path`/shoal/v1/services/${service.ID}/${verb}`)}
     />
   );
   const actions = [

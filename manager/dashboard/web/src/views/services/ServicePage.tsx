@@ -1,6 +1,6 @@
 import { useMemo } from "preact/hooks";
-import { path, remove } from "@/api/client";
-import { callAsking, confirmEnd } from "@/api/forcing";
+import { path } from "@/api/client";
+import { callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { imageName, plural } from "@/format";
@@ -141,8 +141,8 @@ function Actions({ service }: { service: ServiceRow }) {
           </>
         }
         run={async () => {
-          await confirmEnd(service);
-          await remove(path`/services/${ID}`);
+          // Without the parameter, Docker's route asks for no consent.
+          await callAsking("DELETE", path`/services/${ID}?confirmed=`);
           navigate(link("services"));
         }}
       />
