@@ -50,7 +50,7 @@ from shoal.model.apps.records import (
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.spec_differences import differing_fields
 from shoal.model.apps.spec_journal import SpecJournal
-from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
+from shoal.model.apps.updates import RemovedImages, RolledBackImages, ScheduledUpdates
 from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
@@ -132,7 +132,7 @@ _NOT_LOGGED = (
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(KnownDirectories, RepositorySizes, FormerRetentions),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
-    *(ScheduledUpdates, RolledBackImages),
+    *(ScheduledUpdates, RolledBackImages, RemovedImages),
     *(RolloutOrder, KeptNetworks),
     *(GitBranch, GitLog, GitRiskIDs),
     *(ListeningPorts, JobHistory, VersionFailure),

@@ -26,6 +26,7 @@ from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
 from shoal.model.apps.spec_journal import SpecJournal
+from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.changes import Change, Create, Delete, Group
@@ -68,9 +69,9 @@ _KINDS: dict[type[StoredObject], str] = {
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
-    *(FirstStarts, Migrations, RolloutOrder, KeptNetworks, VersionFailure),
+    *(FirstStarts, Migrations, RolloutOrder, KeptNetworks, VersionFailure, RemovedImages),
 )
-"""Records exempt from the quota: small ones that backups, sign-out and updates need."""
+"""Small records that backups, sign-out, updates and removals need. They are exempt."""
 
 
 class Growth(Struct, frozen=True):

@@ -52,7 +52,7 @@ from shoal.model.apps.records import (
 )
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.spec_journal import SpecJournal
-from shoal.model.apps.updates import RolledBackImages, ScheduledUpdates
+from shoal.model.apps.updates import RemovedImages, RolledBackImages, ScheduledUpdates
 from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
@@ -209,6 +209,7 @@ KINDS = (
     Kind(AppFurtherTags, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(ScheduledUpdates, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolledBackImages, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RemovedImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(WithheldSettings, Owner.APP, Lifetime.DATA),

@@ -11,8 +11,10 @@ from msgspec.structs import replace
 from manager.apps.commands import kept_settings
 from manager.apps.commands.kept_others import kept_others
 from manager.apps.commands.stop import Stop
+from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.history.git_deploys import removal_note
 from manager.apps.history.history_store import read_history
+from manager.apps.history.removed_images import remembering_images
 from manager.apps.history.settings import read_settings
 from manager.apps.history.versions import stored_versions
 from manager.apps.intents.selection import dependencies
@@ -40,6 +42,7 @@ from shoal.model.api.apps.deploys import AppRemoval, DeployEvent, RemovalWait
 from shoal.model.apps.first_starts import Migrations
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Create, Delete, Group
@@ -176,6 +179,11 @@ class AppRemover:
         stop_times = [
             stop_time(self._memory, s.spec) for s in self._memory.services_of_app(self._app)
         ]
+        if self._nodes is None and not self._is_review:
+            # This has its own transaction, because a full store accepts only deletions.
+            await AppRecords(operations, self._clock, self._app).write(
+                lambda: remembering_images(self._memory, self._app, self._clock.now())
+            )
         # This aborts a deploy in progress.
         await operations.writer.write(partial(self._history_deletion, volumes))
         removed: set[ServiceID] = set()
@@ -230,6 +238,7 @@ class AppRemover:
         changes += tuple(map(Delete, records_of(view, kinds, app)))
         if self._nodes is not None:  # its volumes are deleted
             changes += delete(view, Migrations, app)
+            changes += delete(view, RemovedImages, app)
         if view.keyed(AppPlacement, app) is None:  # otherwise it lasts as long as the pins
             changes += tuple(delete(view, AppDockerenv, app))
         return Group(changes, f"app {app} removed"), None

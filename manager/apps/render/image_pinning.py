@@ -19,7 +19,7 @@ from manager.agents.tag_lookups import TagQueries
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.intents.kinds import StaleTag
 from manager.apps.render.kept_images import KeptImages
-from manager.apps.render.moved_tags import has_data, moved_tag_warnings
+from manager.apps.render.moved_tags import keeps_images, moved_tag_warnings
 from manager.apps.render.platform_notices import (
     mismatch_notices,
     platform_notices,
@@ -139,7 +139,7 @@ class ImagePinner:
         }
         specs = (service.spec for service in app.services.values())
         self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
-        self._keeps_images = has_data(self._view, app.name)
+        self._keeps_images = keeps_images(self._view, app.name)
         self._always_pulled = {
             _tag_or_text(image_of(service.spec))
             for service in app.services.values()

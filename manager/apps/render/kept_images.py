@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterator
 
 from manager.apps.compose.app_spec import AppService
+from manager.apps.history.removed_images import removed_images
 from manager.orchestration.updates.rolled_back_images import rolled_back_images, tag_of
 from manager.state.view import View
 from shoal.model.apps.updates import update_command
@@ -27,6 +28,7 @@ class KeptImages:
             for service in view.services_of_app(app)
             if "@" in service.spec.labels.get(IMAGE_LABEL, "")
         }
+        self._removed = removed_images(view, app)
         self._versions = sorted(view.all_keyed(AppVersion, app), key=lambda v: -v.number)
         self._kept: dict[tuple[str, str], list[AppService]] = {}
         self._taken: list[str] = []
@@ -62,7 +64,8 @@ class KeptImages:
         if spec.name in self._asked_for or spec.name in self._with_digest:
             return None
         others = sorted(self._running.values(), key=lambda image: (image != resolved, image))
-        images = (self._running.get(spec.name, ""), *others, *self._deployed_images(spec))
+        own = self._running.get(spec.name, "")
+        images = (own, *others, *self._deployed_images(spec), *self._removed)
         found = next((image for image in images if image.startswith(f"{tag}@")), None)
         return found if found != resolved else None
 

@@ -7,25 +7,24 @@ docs/reference/apps.md#tags-that-have-moved.
 
 from collections.abc import Iterable, Iterator
 
+from manager.apps.history.removed_images import removed_images
 from manager.apps.history.version_notes import note_of
 from manager.apps.history.versions import stored_versions
 from manager.apps.intents.kinds import Deploy, StaleTag
-from manager.apps.services.service_risks import adopted_paths
+from manager.apps.services.service_risks import has_data
 from manager.state.view import View
 from shoal.model.apps.updates import update_command
 from shoal.model.apps.versions import VersionState
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.wording import first_names
-from shoal.model.volumes.data_mounts import data_mounts
 
 _NAMED = 5
 
 
-def has_data(view: View, app: str) -> bool:
-    """Whether any service has data. The others can change that data too, as its clients."""
-    services = view.services_of_app(app) if app else ()
-    return any(data_mounts(s.spec, adopted_paths(view, s)) for s in services)
+def keeps_images(view: View, app: str) -> bool:
+    """Whether an app has data, or has left some. Any of its services can change that data."""
+    return bool(app) and (has_data(view, app) or bool(removed_images(view, app)))
 
 
 def moved_tag_warnings(app: str, tags: Iterable[StaleTag]) -> Iterator[str]:
@@ -48,16 +47,15 @@ def check_stale_tags(view: View, deploy: Deploy, *, has_changes: bool) -> None:
     if deploy.is_from_git:
         return
     is_idle = not (has_changes or deploy.is_unbuilt)
-    lines = [
-        _refusal(tag)
-        for tag in deploy.stale_tags
-        if deploy.pull
-        or (
-            not parse_reference(tag.tag).is_official
-            and (is_idle or _is_of_new_commit(view, deploy, tag))
-        )
-    ]
-    if lines:
+    was_removed = not view.services_of_app(deploy.app.name)  # what has changed is unknown
+
+    def is_expected(tag: StaleTag) -> bool:
+        if parse_reference(tag.tag).is_official:
+            return False
+        is_recreated = was_removed and not tag.lookup_error
+        return is_idle or is_recreated or _is_of_new_commit(view, deploy, tag)
+
+    if lines := [_refusal(t) for t in deploy.stale_tags if deploy.pull or is_expected(t)]:
         raise InvalidArgument.listing(lines)
 
 

@@ -67,6 +67,14 @@ class RolledBackImages(KeyedObject, frozen=True, kw_only=True, gc=False):
     images: Mapping[str, int]
 
 
+class RemovedImages(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The images of an app that was removed without its data, keyed by the app."""
+
+    table = "app-removed-images"
+
+    images: tuple[str, ...] = ()
+
+
 def update_command(app: str, services: Iterable[str]) -> str:
     """Return the command that updates only these services, which have their short names."""
     return join(("shoal", "update", *(f"{app}/{service}" for service in sorted(services))))

@@ -4,11 +4,17 @@ from typing import Any
 
 import pytest
 
+from manager.apps.commands.removal import AppRemover
+from manager.apps.history.removed_images import KEPT_APPS
+from manager.apps.volumes.volume_removal import VolumeNodes
+from manager.store.kv import NoSpace, Put
 from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.hosts import Inventory
 from shoal.model.apps.records import Commit, ProjectOrigin
-from shoal.model.errors import InvalidArgument
+from shoal.model.apps.updates import RemovedImages
+from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth
-from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 from tests.unit.manager.apps.test_updates import contents, update
 
 AUTH = "acme/auth"
@@ -223,6 +229,58 @@ async def test_edited_image_line_gets_the_present_image(shop: AppCluster) -> Non
     await with_moved_tags(shop, app(auth=pinned))
     await shop.deploy(app(db={"image": "db:2", "volumes": DATA}))
     assert contents(shop, "db", "auth") == ["new", "new"]
+
+
+@simulated
+async def test_app_that_was_removed_without_its_data_returns_with_its_images(shop) -> None:
+    await with_moved_tags(shop)
+    await shop.remover.remove()
+    with pytest.raises(InvalidArgument, match=STOP):
+        await shop.deploy(app())
+    await shop.deploy(app(auth={"image": AUTH, "pull_policy": "missing"}))
+    assert contents(shop, "db", "auth") == ["old", "old"]
+    await update(shop, "db")
+    await shop.remover.remove()
+    shop.moved = {"db": "newest", AUTH: "newest"}
+    await shop.deploy(app(auth={"image": AUTH, "pull_policy": "always"}))
+    assert contents(shop, "db", "auth") == ["new", "newest"]
+
+
+@pytest.mark.parametrize("had_data", [False, True])
+def test_removal_that_leaves_no_data_leaves_no_images(had_data: bool) -> None:
+    async def no_volumes() -> Inventory:
+        return Inventory(items=())
+
+    @simulated
+    async def run(shop: AppCluster) -> None:
+        await with_moved_tags(shop, app() if had_data else app(db="db"))
+        nodes = VolumeNodes(no_volumes, pytest.fail) if had_data else None
+        await AppRemover(shop.manager.operations, shop.manager.clock, APP, nodes).remove()
+        await shop.deploy(app())
+        assert contents(shop, "db", "auth") == ["new", "new"]
+
+    run()
+
+
+@simulated
+async def test_full_store_does_not_prevent_removing_the_services(shop: AppCluster) -> None:
+    await shop.deploy(app())
+    shop.manager.etcd.files.quota = 1
+    with pytest.raises(NoSpace):
+        await shop.manager.etcd.client().txn((), (Put(b"large", b"x"),))
+    with pytest.raises(Unavailable, match="store is full"):  # the network's removal needs room
+        await shop.remover.remove()
+    assert not shop.memory.services_of_app(APP)
+
+
+@simulated
+async def test_images_of_the_oldest_removed_app_are_forgotten(shop: AppCluster) -> None:
+    for number in range(KEPT_APPS):
+        await shop.manager.create(RemovedImages(id=RemovedImages.id_for(f"old{number}")))
+    await shop.deploy(app())
+    await shop.remover.remove()
+    assert len(shop.memory.all_keyed(RemovedImages)) == KEPT_APPS
+    assert shop.memory.keyed(RemovedImages, APP)
 
 
 @simulated

@@ -32,6 +32,7 @@ CUSTOM = {
     "AppDockerenv": "it lasts as long as the pins of host paths, whose data it describes",
     "AppPlacement": "pins the next app of this name to its bind mounts",
     "ExternalVolumes": "is written by the removal, for a later one with `--volumes`",
+    "RemovedImages": "the next app of this name opens the data with the same images",
     "AppImages": "deployers build or upload images before the app exists",
     "AppRestore": "its result is shown for a while",
     "Migrations": "describes data, which outlives its app",

@@ -1,0 +1,40 @@
+"""Remembers the images that wrote the data which a removed app leaves behind. Pure."""
+
+from datetime import datetime
+
+from manager.apps.history.versions import stored_versions
+from manager.apps.services.service_risks import has_data
+from manager.state.keyed_changes import delete, edit
+from manager.state.view import View
+from shoal.model.apps.updates import RemovedImages
+from shoal.model.apps.versions import VersionState
+from shoal.model.changes import Change, Delete
+from shoal.model.defaults import image_of
+
+KEPT_APPS = 100
+
+
+def removed_images(view: View, app: str) -> tuple[str, ...]:
+    """Return the images of the removed app of this name, until a deploy has succeeded."""
+    record = view.keyed(RemovedImages, app)
+    versions = stored_versions(view, app)
+    if record is None or any(version.state is VersionState.DEPLOYED for version in versions):
+        return ()
+    return record.images
+
+
+def remembering_images(view: View, app: str, now: datetime) -> tuple[Change, ...]:
+    """Return the changes for a removal that keeps the app's data. It may be repeated."""
+    running = {image_of(service.spec) for service in view.services_of_app(app)}
+    earlier = removed_images(view, app)
+    if not earlier and not has_data(view, app):
+        return delete(view, RemovedImages, app)
+    tags = {image.partition("@")[0] for image in running}
+    running.update(image for image in earlier if image.partition("@")[0] not in tags)
+    others = [r for r in view.all_keyed(RemovedImages) if r.id != RemovedImages.id_for(app)]
+    others.sort(key=lambda record: record.updated_at, reverse=True)
+    images = tuple(sorted(running))
+    return (
+        *edit(view, RemovedImages, app, now, images=images),
+        *map(Delete, others[KEPT_APPS - 1 :]),
+    )
