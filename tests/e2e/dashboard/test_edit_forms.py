@@ -71,6 +71,21 @@ def test_retention_outlasts_turning_off_and_a_lower_one_needs_consent(
     assert status(cluster)["Schedule"]["Keep"] == 1
 
 
+def test_other_passphrase_needs_consent(dashboard, place):
+    questions = []
+    dashboard.go("/backups")
+    dashboard.page.once(
+        "dialog", lambda asked: (questions.append(asked.message), asked.dismiss())
+    )
+    dashboard.press("Edit schedule")
+    dashboard.fill({"Repeat the passphrase": "another one"}, Passphrase="another one")
+    dashboard.press("Save")
+    expect(dashboard.dialog).to_contain_text("Cancelled. Nothing was changed.")
+    assert "is not the schedule's passphrase" in questions[0]
+    dashboard.page.once("dialog", lambda asked: asked.accept())
+    dashboard.submit(SLOW_MS)
+
+
 def test_new_time_does_not_accept_the_empty_directory_of_a_missing_share(
     cluster, dashboard, place
 ):
