@@ -3,6 +3,8 @@
 import json
 import os
 import pty
+import re
+import signal
 import subprocess
 import time
 
@@ -170,6 +172,26 @@ def test_run_has_a_terminal_and_ends_with_its_client(shoal):
         os.close(ours)
         os.close(theirs)
     eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
+
+
+@pytest.mark.release
+def test_run_without_a_terminal_outlives_its_client_but_not_an_interrupt(shoal):
+    script = "echo begun; until [ -e /data/go ]; do sleep 0.2; done; echo finished"
+
+    def end_client(number):
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE}
+        with shoal.start("run", "db", "sh", "-c", script, **pipes) as client:
+            assert client.stdout.readline()
+            client.send_signal(number)
+
+    end_client(signal.SIGTERM)
+    eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
+    end_client(signal.SIGKILL)
+    [name] = [name for name in shoal.services() if "-run-" in name]
+    shoal("exec", "db", "touch", "/data/go")
+    shoal.until("logs", name, text="finished")
+    eventually(lambda: shoal("ps", APP), lambda text: re.search(r"db-run-\w+.* completed", text))
+    shoal("app", "stop", name)
 
 
 def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):

@@ -1,7 +1,7 @@
 """Creates one-off tasks, and follows them for their clients.
 
 The leader does the rest (`manager.orchestration.services.one_off_tasks`). A run with a
-client has a lease, so it also ends if the client's manager dies.
+client has a lease, so that one which needs its client also ends if the client's manager dies.
 """
 
 from collections.abc import Awaitable, Callable
@@ -19,10 +19,12 @@ from manager.operations.operations import Operations
 from manager.operations.services import new_service
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.readiness import trouble_of
+from manager.state.caller_rights import account_of
 from manager.state.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
 from shoal.model.api.apps.lifecycle import CopyRequest, RunEvent, RunRequest
 from shoal.model.apps.lifecycle import OneOff
@@ -60,7 +62,12 @@ class Runs:
                 check_data_is_free(self._memory, origin)
             return run_spec(self._memory, origin, request, suffix), serves
 
-        return await self._store(request.service, derive, detach=request.detach)
+        return await self._store(
+            request.service,
+            derive,
+            detach=request.detach,
+            outlives_client=request.outlives_client,
+        )
 
     async def create_for_copy(self, request: CopyRequest) -> Service:
         """Store a run whose container has a replica's volumes, and is not started."""
@@ -70,7 +77,7 @@ class Runs:
             node = node_of_replica(view, origin, request)
             return copy_spec(view, origin, request.slot, node, suffix), True
 
-        return await self._store(request.service, derive, detach=False)
+        return await self._store(request.service, derive)
 
     def _origin(self, name: str) -> Service:
         if not name:
@@ -78,9 +85,11 @@ class Runs:
         [origin] = named_services(self._memory, self._app, [name]).values()
         return origin
 
-    async def _store(self, name: str, derive: _Derive, *, detach: bool) -> Service:
+    async def _store(
+        self, name: str, derive: _Derive, *, detach: bool = False, outlives_client: bool = False
+    ) -> Service:
         view, sealer = self._memory, self._operations.sealer
-        identity = ServiceID(self._operations.ids.new())
+        identity, caller = ServiceID(self._operations.ids.new()), current_caller()
 
         def decide() -> tuple[Group, Service]:
             origin, now = self._origin(name), self._clock.now()
@@ -95,6 +104,9 @@ class Runs:
                 until=None if detach else now + LEASE,
                 may_start=detach,
                 is_server=serves,
+                outlives_client=outlives_client,
+                caller=caller,
+                account=account_of(view, caller),
             )
             changes = (Create(service), insert(record))
             return Group(changes, "one-off task", unchanged_objects=(origin.id,)), service
@@ -110,23 +122,24 @@ class Runs:
     async def follow(
         self, service: Service, send: Callable[[RunEvent], Awaitable[None]]
     ) -> None:
-        """Send the run's events. With a client, keep the run until cancelled, then remove it.
+        """Send the run's events until cancelled. Then remove it, if it needs its client.
 
         The run outlives its last event, because the client may still be reading its output.
         """
         is_detached = self._find(service.id)[1].until is None
-        watch, is_kept = _Watch(self._operations, service), False
+        watch, has_failed = _Watch(self._operations, service), False
         try:
             while True:
                 event = watch.event()
+                has_failed = bool(event.error)
                 await send(event)
-                if event.error or (is_detached and watch.is_placed):
-                    is_kept = is_detached and not event.error
+                if has_failed or (is_detached and watch.is_placed):
                     return
                 await self._renew(service)
                 await watch.wait_for_change(event)
         finally:
-            if not is_kept:
+            record = self._memory.keyed(OneOff, service.id)
+            if has_failed or record is None or record.needs_client or not watch.is_placed:
                 await uninterrupted(self._remove(service))
 
     def _find(self, identity: str) -> tuple[Service, OneOff]:

@@ -7,10 +7,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.record_writer import RecordWriter
 from manager.apps.rollout.reporting.data_results import failed_by
 from manager.apps.rollout.service_stops import starting
+from manager.state.caller_rights import lost_rights
 from manager.state.data_locks import awaited_work
 from manager.state.view import View, is_stopped
 from shoal.common.clock import Clock

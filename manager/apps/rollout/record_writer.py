@@ -13,13 +13,13 @@ from manager.apps.history.journal_outcomes import with_outcomes
 from manager.apps.history.outcomes import marking_steps, with_verdict
 from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import ServiceStep, refreshed
-from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.planned_runs import without_repeat
 from manager.apps.rollout.reporting.failure_records import recording_failure
 from manager.apps.rollout.service_stops import deploy_fills_slots, starting_again
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.operations.operations import Operations
 from manager.orchestration.updates.journal_entries import journaled
+from manager.state.caller_rights import lost_rights
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
 from manager.state.lifecycle.role_table import left_to_admin, other_data_notice

@@ -9,7 +9,6 @@ from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix, Restore
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import INGRESS, Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import deploy_fills_slots
 from manager.apps.services.service_specs import has_open_replicas
@@ -19,6 +18,7 @@ from manager.ingress.traefik_service import proxy_service
 from manager.operations.credentials import registry_auth_of
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
+from manager.state.caller_rights import account_of, lost_rights
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.view import View, is_stopped

@@ -10,6 +10,7 @@ from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.state.lifecycle.service_data import is_data_gone
 from manager.state.view import View
+from shoal.model.access.records import AppUser, OidcProvider, User
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.one_shot import ServiceUptime
@@ -51,9 +52,9 @@ def scaled_service(event: Event, view: View) -> Iterable[str]:
     return (key,) if view.keyed(ServiceScale, key) is not None else ()
 
 
-@on_change_of(OneOff, Service, Task, Node)
+@on_change_of(OneOff, Service, Task, Node, User, AppUser, OidcProvider)
 def run(event: Event, view: View) -> Iterable[str]:
-    """Wake all runs: there are few, and each may depend on a node or on a sidecar's owner."""
+    """Wake all runs: there are few, and each depends on a node, a user or a sidecar's owner."""
     del event
     return runs(view)
 

@@ -11,15 +11,17 @@ from msgspec.structs import replace
 from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import why_it_must_leave
+from manager.state.caller_rights import lost_access
 from manager.state.view import View
 from shoal.model.apps.lifecycle import OneOff
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 
 KEPT_WITHOUT_CLIENT = timedelta(hours=1)
-"""How long a detached run stays after its end, for its exit code and its log."""
+"""How long a run without a client stays after its end, for its exit code and its log."""
 _UNTIL_ATTACHED = timedelta(days=3650)
 
 
@@ -33,12 +35,22 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if task is not None and not task.ended:  # it may still write to the data
             return NOTHING
         return Decision(groups=(Group((Delete(record),), "the run was removed"),))
-    until = record.until and record.until + view.stalled_since(record.updated_at)
-    end = until or _end_without_client(record, task)
+    app = app_of(service.spec.labels)
+    if record.caller is not None and lost_access(view, record.caller, record.account, app):
+        return Decision(groups=(Group((Delete(service),), "the run's caller has lost access"),))
+    end = _end(view, record, task)
     if end is not None and now >= end:
         return Decision(groups=(Group((Delete(service),), "the run is over"),))
     changes = _next_step(TaskMaker(view, service, now, ids), record, task)
     return Decision(groups=(Group(changes, "one-off task"),) if changes else (), wake_at=end)
+
+
+def _end(view: View, record: OneOff, task: Task | None) -> datetime | None:
+    until = record.until and record.until + view.stalled_since(record.updated_at)
+    if record.needs_client:
+        return until
+    end = _end_without_client(record, task)
+    return end and max(end, until or end)
 
 
 def _end_without_client(record: OneOff, task: Task | None) -> datetime | None:

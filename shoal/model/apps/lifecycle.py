@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime
 
+from shoal.model.access.audit import Caller
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.ids import ServiceID
 from shoal.model.objects import KeyedObject
@@ -35,6 +36,8 @@ class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
         may_start: the client has attached to the container, or there is no client.
         is_server: it runs the service's own program on the service's data, or is for a copy.
             The service is not started meanwhile.
+        outlives_client: once it may start, the end of its lease does not stop it.
+        account: the mark of the caller's account. The run ends if the caller loses access.
     """
 
     table = "one-off"
@@ -44,6 +47,13 @@ class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
     has_task: bool = False
     may_start: bool = False
     is_server: bool = False
+    outlives_client: bool = False
+    caller: Caller | None = None
+    account: str = ""
+
+    @property
+    def needs_client(self) -> bool:
+        return self.until is not None and not (self.outlives_client and self.may_start)
 
 
 def is_one_off(labels: Mapping[str, str]) -> bool:

@@ -7,8 +7,10 @@ import pytest
 from manager.apps.commands.runs import Runs
 from shoal.common.clock import SystemClock
 from shoal.model.api.apps.lifecycle import CopyRequest
+from shoal.model.apps.lifecycle import OneOff
 from shoal.model.stack_labels import APP_LABEL
 from tests.integration.access.test_roles import BIND, service
+from tests.polling import until
 from tests.unit.manager.api.control_loop import control_loop
 
 APP = "/shoal/v1/apps/shop"
@@ -62,6 +64,18 @@ async def test_deployer_runs_a_service_with_a_secret_but_cannot_copy_it_by_hand(
     assert (await port.ask("POST /services/create", deployer, spec | {"Name": "copy"}))[
         0
     ] == 403
+
+
+async def test_run_without_a_client_ends_when_its_user_is_removed(port):
+    await create(port, "web")
+    deployer, view = await port.certificate("deployer"), port.manager.memory
+    body = {"Service": "web", "Command": ["id"], "Detach": True}
+    async with control_loop(port.manager):
+        async with port.http.post(f"{port.url}{APP}/runs", json=body, ssl=deployer) as response:
+            run = json.loads((await response.read()).splitlines()[-1])["ID"]
+        assert view.service(run) is not None
+        await port.as_root(f"DELETE /shoal/v1/access/users/{view.keyed(OneOff, run).caller.name}")
+        await until(lambda: view.service(run) is None)
 
 
 async def test_deployer_cannot_use_an_admins_copy_of_a_privileged_sidecar(port):

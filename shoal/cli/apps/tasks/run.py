@@ -5,7 +5,7 @@ import asyncio
 import shlex
 import sys
 from collections.abc import AsyncIterator
-from contextlib import aclosing, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from typing import Any
 
 from shoal.cli.apps.app_selection import add_app_argument
@@ -21,8 +21,10 @@ from shoal.cli.apps.tasks.terminal import (
 from shoal.cli.client.api import Client
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.subcommands import set_action
+from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps.lifecycle import RunEvent, RunRequest
+from shoal.model.api.routes.docker_routes import SERVICE_REMOVE
 from shoal.model.api.routes.shoal_routes import APP_RUN, APP_RUN_START
 from shoal.model.errors import (
     ClusterError,
@@ -76,6 +78,7 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
         tty=arguments.tty,
         no_volumes=arguments.no_volumes,
         detach=arguments.detach,
+        outlives_client=not arguments.tty,
     )
     if arguments.detach:
         return await run_detached(client, app, request)
@@ -94,12 +97,15 @@ async def _run_attached(
         path = f"/containers/{event.container_id}"
         query = dict.fromkeys(("stream", "stdin", "stdout", "stderr"), "1")
         async with (
+            _removed_afterwards(client, request, event),
             client.hijack(f"{path}/attach", query=query | _NO_DETACH_KEYS) as streams,
             asyncio.TaskGroup() as group,
         ):
             await client.send("POST", APP_RUN_START.path(app=app, id=event.id))
             has_started = asyncio.Event()
-            ending = group.create_task(_until_ended(events, has_started))
+            ending = group.create_task(
+                _until_ended(events, has_started, _outlook(request, event))
+            )
             if not (arguments.interactive or arguments.tty):
                 streams[1].write_eof()
             await copy_streams(client, path, streams, arguments, has_started)
@@ -111,6 +117,45 @@ async def _run_attached(
     if event.exit_code and not has_exited:  # it never ran
         print(f"shoal: {printable(event.message)}", file=sys.stderr)
     return event.exit_code or int(is_cut_off)
+
+
+@asynccontextmanager
+async def _removed_afterwards(
+    client: Client, request: RunRequest, run: RunEvent
+) -> AsyncIterator[None]:
+    """Remove the run after its end or Ctrl-C. It stays only if the connection is lost."""
+    is_connected = True
+    try:
+        with first_error():
+            yield
+    except Unavailable:
+        is_connected = False
+        raise
+    finally:
+        if is_connected and request.outlives_client:
+            await _remove(client, run)
+
+
+async def _remove(client: Client, run: RunEvent) -> None:
+    """A failure does not replace the command's exit status."""
+    try:
+        with suppress(NotFound):
+            await client.send("DELETE", SERVICE_REMOVE.path(id=run.id))
+    except ClusterError as error:
+        print(
+            f"shoal: could not remove the one-off task: {printable(str(error))}. If its command"
+            f" still runs, `shoal app stop {run.name}` stops it",
+            file=sys.stderr,
+        )
+
+
+def _outlook(request: RunRequest, run: RunEvent) -> str:
+    if not request.outlives_client:
+        return "if it still runs, it is stopped within two minutes"
+    return (
+        f"it goes on. `shoal logs {run.name}` shows its output, and"
+        f" `shoal app stop {run.name}` stops it"
+    )
 
 
 async def _is_running(client: Client, path: str) -> bool:
@@ -130,7 +175,9 @@ def _entrypoint(text: str | None) -> tuple[str, ...]:
         raise InvalidArgument(f"--entrypoint: {str(error).lower()}") from error
 
 
-async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Event) -> RunEvent:
+async def _until_ended(
+    events: AsyncIterator[RunEvent], has_started: asyncio.Event, outlook: str
+) -> RunEvent:
     """Return the event that has the exit code."""
     with suppress(Unavailable):
         async for event in events:
@@ -141,6 +188,5 @@ async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Eve
             if event.exit_code is not None:
                 return event
     raise Unavailable(
-        "lost the connection to the manager, so the command's result is unknown; if it still"
-        " runs, it is stopped within two minutes"
+        f"lost the connection to the manager, so the command's result is unknown; {outlook}"
     )

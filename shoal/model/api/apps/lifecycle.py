@@ -66,6 +66,8 @@ class RunRequest(FullJSON, frozen=True, kw_only=True):
         detach: start at once, and end the response with the first event that has a task. The
             run is removed an hour after its end. Otherwise the client attaches to the
             container and then starts the run, which is removed when the client disconnects.
+        outlives_client: a started run is not removed when the client disconnects, but an hour
+            after its end. The client removes its service to stop it, or after its end.
     """
 
     service: str = ""
@@ -77,6 +79,7 @@ class RunRequest(FullJSON, frozen=True, kw_only=True):
     tty: bool = False
     no_volumes: bool = False
     detach: bool = False
+    outlives_client: bool = False
 
 
 class CopyRequest(FullJSON, frozen=True, kw_only=True):

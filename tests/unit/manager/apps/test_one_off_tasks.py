@@ -123,6 +123,36 @@ async def test_run_ends_with_its_lease_when_the_manager_of_its_client_dies(clust
 
 
 @simulated
+async def test_started_run_without_a_terminal_outlives_its_client_and_its_lease(cluster):
+    await cluster.deploy(project(web="web"))
+    unstarted = await create(cluster, "web", outlives_client=True)
+    async with followed(cluster, unstarted):
+        await asyncio.sleep(10)
+    assert is_gone(cluster, unstarted)
+    run = await create(cluster, "web", outlives_client=True)
+    async with followed(cluster, run):
+        await runs(cluster).start(run.id)
+        await asyncio.sleep(10)
+    await asyncio.sleep(3 * LEASE.total_seconds())
+    assert [task.status.state for task in tasks(cluster, run)] == [TaskState.RUNNING]
+
+
+@simulated
+async def test_result_of_a_run_that_lost_its_client_stays_for_an_hour(cluster):
+    await cluster.deploy(project(task={"image": "job", "restart": "no"}))
+    run = await create(cluster, "task", outlives_client=True)
+    async with followed(cluster, run):
+        await runs(cluster).start(run.id)
+        await asyncio.sleep(60)
+    await asyncio.sleep(3400)
+    [task] = tasks(cluster, run)
+    assert task.status.state is TaskState.COMPLETE
+    later = task.status.timestamp + KEPT_WITHOUT_CLIENT
+    [removal] = decide(cluster.memory, run.id, later, cluster.manager.operations.ids).groups
+    assert [type(change) for change in removal.changes] == [Delete]
+
+
+@simulated
 async def test_failed_detached_run_is_not_repeated_and_stays_for_an_hour(cluster):
     await cluster.deploy(project(web={"image": "crash", "deploy": {"replicas": 0}}))
     run = await create(cluster, "web", detach=True)

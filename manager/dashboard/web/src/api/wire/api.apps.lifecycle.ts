@@ -22,4 +22,5 @@ export interface RunRequest {
   TTY: boolean;
   NoVolumes: boolean;
   Detach: boolean;
+  OutlivesClient: boolean;
 }

@@ -1,4 +1,4 @@
-"""Ties a stored rollout to its caller's account, because it outlives the request. Pure."""
+"""Ties a rollout or a one-off task to its caller's account, because it outlives the request."""
 
 from manager.state.view import View, with_review_apps
 from shoal.model.access.api import Role
@@ -23,17 +23,21 @@ def account_of(view: View, caller: Caller) -> str:
 
 def lost_rights(view: View, rollout: AppRollout) -> str:
     """Return why the rollout's caller could no longer start it, or ""."""
-    if not rollout.account:
-        return ""
     caller = rollout.caller
-    account = _account(view, caller.name)
-    if _mark(account) != rollout.account:
-        what = "no longer has access"
-    elif isinstance(account, User) and not _has_role_of(view, account, caller, rollout.app):
-        what = f"no longer has the role {caller.role}"
-    else:
+    what = lost_access(view, caller, rollout.account, rollout.app)
+    return what and f"{caller.name}, who started it, {what}; deploy again to finish it"
+
+
+def lost_access(view: View, caller: Caller, mark: str, app: str) -> str:
+    """Return what the caller has lost since `account_of` gave this mark, or ""."""
+    if not mark:
         return ""
-    return f"{caller.name}, who started it, {what}; deploy again to finish it"
+    account = _account(view, caller.name)
+    if _mark(account) != mark:
+        return "no longer has access"
+    if isinstance(account, User) and not _has_role_of(view, account, caller, app):
+        return f"no longer has the role {caller.role}"
+    return ""
 
 
 def _account(view: View, name: str) -> User | OidcProvider | None:
