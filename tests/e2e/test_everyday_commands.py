@@ -190,7 +190,9 @@ def test_run_without_a_terminal_outlives_its_client_but_not_an_interrupt(shoal):
     [name] = [name for name in shoal.services() if "-run-" in name]
     shoal("exec", "db", "touch", "/data/go")
     shoal.until("logs", name, text="finished")
-    eventually(lambda: shoal("ps", APP), lambda text: re.search(r"db-run-\w+.* completed", text))
+    eventually(
+        lambda: shoal("ps", APP), lambda text: re.search(r"db-run-\w+.* completed", text)
+    )
     shoal("app", "stop", name)
 
 

@@ -90,13 +90,14 @@ def describe_interruption(
     """Say that a first start was interrupted, and how to check or redo it."""
     name, node = entry.service.removeprefix(f"{app}_"), view.node(entry.node)
     where = f" on {node.name}" if node is not None else ""
-    title = f"the first start of {entry.service} was interrupted"
-    event = f"Its task{where} was ended before it was ready"
+    start, done = ("run", "complete") if entry.is_job else ("first start", "ready")
+    title = f"the {start} of {entry.service} was interrupted"
+    event = f"Its task{where} was ended before it was {done}"
     if entry.has_exited:
         event = f"Its task{where} exited before it was ready, and init scripts run only once"
     elif not entry.is_interrupted:
-        title = f"the first start of {entry.service} may have been interrupted"
-        event = f"Its task{where} was not ready yet when that node stopped responding"
+        title = f"the {start} of {entry.service} may have been interrupted"
+        event = f"Its task{where} was not {done} yet when that node stopped responding"
     reason = (
         f"{event}, so an import or migration may be incomplete, even if the service runs"
         f" later. Check its logs and its data. {_how_to_redo(app, entry)}"

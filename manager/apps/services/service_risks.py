@@ -15,7 +15,7 @@ from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk, update_r
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.canary.records import is_candidate
-from shoal.model.defaults import is_global, mode_of
+from shoal.model.defaults import is_global, is_job, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts
@@ -72,7 +72,8 @@ def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
             service.spec,
             "it may be importing or migrating data, and ending its task, or that of its"
             " database, can leave that data incomplete. To avoid that, wait until `shoal ps"
-            f" {app_of(service.spec.labels)}` shows that it is ready",
+            f" {app_of(service.spec.labels)}` shows that it"
+            f" {'has completed' if is_job(service.spec) else 'is ready'}",
         )
         for service in filter(None, map(view.service_named, sorted(names)))
     ]

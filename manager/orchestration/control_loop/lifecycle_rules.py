@@ -8,6 +8,7 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.state.lifecycle.dependencies import is_awaited_job
 from manager.state.lifecycle.service_data import is_data_gone
 from manager.state.view import View
 from shoal.model.access.records import AppUser, OidcProvider, User
@@ -92,6 +93,7 @@ _OF_STARTS: tuple[type[KeyedObject], ...] = (FirstStarts, Migrations, AppRestore
 
 def starting_apps(view: View) -> Iterable[str]:
     apps = {app for kind in _OF_STARTS for app in _apps_with(view, kind)}
+    apps.update(app_of(s.spec.labels) for s in view.services() if is_awaited_job(view, s.spec))
     return sorted(apps.union(_apps_that_lack(view, view.all_keyed(VolumeClaim))))
 
 
@@ -113,7 +115,11 @@ def first_start(event: Event, view: View) -> Iterable[str]:
             app = app_of(spec.labels)
             has_record = any(view.keyed(kind, app) for kind in _OF_STARTS)
             claims = view.all_keyed(VolumeClaim, spec.name) if app else ()
-            return (app,) if has_record else _apps_that_lack(view, claims)
+            return (
+                (app,)
+                if has_record or is_awaited_job(view, spec)
+                else _apps_that_lack(view, claims)
+            )
         case Node() | NodeRestart():
             lacking = _apps_that_lack(view, view.all_keyed(VolumeClaim))
             return [*lacking, *_apps_with(view, FirstStarts), *_apps_with(view, Migrations)]

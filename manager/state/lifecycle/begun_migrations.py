@@ -18,6 +18,7 @@ from manager.state.lifecycle.first_starts import (
     is_silent_node,
     is_starting_slowly,
     may_start_slowly,
+    runs_awaited_job,
     started_service,
     stored_migrations,
     tasks_with_canary,
@@ -32,7 +33,7 @@ from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.volume_backups import AppRestore
-from shoal.model.defaults import has_health_check, image_content, update_rule
+from shoal.model.defaults import has_health_check, image_content, is_job, update_rule
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
 from shoal.model.replication.records import ReplicatedVolume
@@ -64,6 +65,10 @@ def new_migrations(view: View, app: str) -> Iterator[Migration]:
             if (is_unconfirmed or is_starting_slowly(view, task)) and has_work(view, task):
                 entry = _entry(view, service, task, task.node_id)
                 yield replace(entry, is_unconfirmed=is_unconfirmed)
+    for job in (service for service in view.services_of_app(app) if is_job(service.spec)):
+        for task in view.tasks_of_service(job.id):
+            if task.id not in known and task.node_id and runs_awaited_job(view, task):
+                yield _entry(view, job, task, task.node_id)
 
 
 def _may_have_started_unseen(view: View, task: Task) -> bool:
@@ -79,7 +84,7 @@ def _may_have_started_unseen(view: View, task: Task) -> bool:
 def _entry(view: View, service: Service, task: Task, node: NodeID) -> Migration:
     app, name = app_of(service.spec.labels), service.spec.name
     start = first_start_of(view, service.spec) or FirstStart()
-    is_import = start.has_new_data and has_data(view, service)
+    is_import = start.has_new_data and has_data(view, service) and not is_job(service.spec)
     needed = () if is_import else all_dependencies(stored_dependencies(view, app), name)
     data = data_names(view, (service, *filter(None, map(view.service_named, needed))))
     return Migration(
@@ -92,6 +97,7 @@ def _entry(view: View, service: Service, task: Task, node: NodeID) -> Migration:
         began_at=task.created_at,
         data=tuple(sorted(data or data_names(view, view.services_of_app(app)))),
         is_import=is_import,
+        is_job=is_job(service.spec),
         restore=_last_restore(view, app)[0],
     )
 
@@ -108,8 +114,10 @@ def _has_finished(view: View, entry: Migration) -> bool:
     return task.wanted or not entry.is_interrupted or has_health_check(task.service_spec)
 
 
-def _is_ready(task: Task | None) -> bool:
-    return task is not None and task.status.state is TaskState.RUNNING
+def _is_ready(task: Task) -> bool:
+    """A job's work is done only when it has completed."""
+    done = TaskState.COMPLETE if is_job(task.service_spec) else TaskState.RUNNING
+    return task.status.state is done
 
 
 def migrations_of(view: View, app: str) -> list[Migration]:
@@ -139,7 +147,8 @@ def _with_task(view: View, entry: Migration) -> Migration | None:
         if ended_by_itself(task) and not _was_killed(task):
             return _after_exit(view, entry, task)
         if task.wanted and not task.ended:
-            return entry if entry.is_unconfirmed or awaits_readiness(task) else None
+            is_working = awaits_readiness(task) or is_job(task.service_spec)
+            return entry if entry.is_unconfirmed or is_working else None
     is_settled = entry.is_settled or _is_settled(view, entry)
     if entry.is_accepted and (is_settled or view.service_named(entry.service) is None):
         return None
@@ -190,6 +199,7 @@ def _is_settled(view: View, entry: Migration) -> bool:
     return any(
         (
             is_up(task)
+            and not is_job(task.service_spec)
             and (task.id != entry.task or _has_finished(view, entry))
             and not is_on_down_node(view, task)
             and data_place(view, task) == entry.place

@@ -1,17 +1,45 @@
 """Follows `depends_on` through an app's services. Pure."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 
 from manager.state.view import View
-from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
+from shoal.model.defaults import is_job, job_schedule
+from shoal.model.spec.service import ServiceSpec
 
 
 def stored_dependencies(view: View, app: str) -> Mapping[str, Mapping[str, str]]:
-    """Return each service's dependencies with their conditions, from the newest version."""
-    newest = max(
-        view.all_keyed(AppVersion, app), key=lambda version: version.number, default=None
+    """Return each service's dependencies with their conditions, from the version that it runs.
+
+    That is the newest one, unless it has failed and the service has an earlier one's tasks.
+    """
+    versions = sorted(view.all_keyed(AppVersion, app), key=lambda version: -version.number)
+    if not versions:
+        return {}
+    if versions[0].state is not VersionState.FAILED:
+        return versions[0].depends_on
+    specs = (service.spec for service in view.services_of_app(app))
+    stored = {spec.name: _version_of(spec, versions).depends_on for spec in specs}
+    return {name: waits[name] for name, waits in stored.items() if name in waits}
+
+
+def _version_of(spec: ServiceSpec, versions: Sequence[AppVersion]) -> AppVersion:
+    same = (
+        version
+        for version in versions
+        if version.state is not VersionState.FAILED
+        if (stored := version.services.get(spec.name)) is not None
+        if stored.task_template == spec.task_template
     )
-    return newest.depends_on if newest is not None else {}
+    return next(same, versions[0])
+
+
+def is_awaited_job(view: View, spec: ServiceSpec) -> bool:
+    """Whether a service depends on this job's completion, as on a migration."""
+    if not is_job(spec) or job_schedule(spec):
+        return False
+    waits = stored_dependencies(view, app_of(spec.labels)).values()
+    return any(own.get(spec.name) == "service_completed_successfully" for own in waits)
 
 
 def all_dependencies(direct: Mapping[str, Iterable[str]], name: str) -> list[str]:

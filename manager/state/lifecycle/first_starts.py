@@ -2,6 +2,7 @@
 
 A killed import leaves a database that looks complete, and a rollback starts the old release on
 half-migrated data. So only an exit, or a limit that a user has set, fails such a task.
+A job that a service awaits counts as such a task for as long as it runs.
 
 `FirstStarts` says which tasks may do so. `begun_migrations` has what outlives them, and
 `migration_turns` which other tasks wait for them.
@@ -10,6 +11,7 @@ half-migrated data. So only an exit, or a limit that a user has set, fails such 
 from collections.abc import Iterable, Iterator
 
 from manager.state.lifecycle.app_facts import AppFacts
+from manager.state.lifecycle.dependencies import is_awaited_job
 from manager.state.lifecycle.restarting_nodes import is_restarting
 from manager.state.lifecycle.service_data import app_has_data, data_names, has_data
 from manager.state.serving import is_up
@@ -66,8 +68,17 @@ def awaits_readiness(task: Task) -> bool:
     return is_starting and (not error or parse_cause(error).kind in _NOT_READY)
 
 
+def runs_awaited_job(view: View, task: Task) -> bool:
+    """Whether the task runs a job that a service awaits, in an app with data."""
+    spec = task.service_spec
+    is_running = task.wanted and task.status.state is TaskState.RUNNING
+    return is_running and is_awaited_job(view, spec) and app_has_data(view, app_of(spec.labels))
+
+
 def may_be_migrating(view: View, task: Task) -> bool:
-    """Whether ending the task may leave data incomplete. A job has rules of its own."""
+    """Whether ending the task may leave data incomplete."""
+    if is_job(task.service_spec):
+        return runs_awaited_job(view, task)
     if not is_starting_slowly(view, task):
         return False
     recorded = stored_migrations(view, app_of(task.service_spec.labels))
@@ -79,7 +90,7 @@ def migrating_tasks(view: View, services: Iterable[Service]) -> list[Task]:
     return [
         task
         for service in services
-        if first_start_of(view, service.spec) is not None
+        if is_job(service.spec) or first_start_of(view, service.spec) is not None
         for task in tasks_with_canary(view, service)
         if may_be_migrating(view, task)
     ]

@@ -48,6 +48,7 @@ class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         began_at: when the task was created.
         data: the volumes and host paths that it may write to, also through other services.
         is_import: the service's own data was new to it.
+        is_job: a service awaits the task, which counts as ready once it has completed.
         restore: the `AppRestore.run` that had last replaced the app's data at that time.
         is_unconfirmed: the node was lost before it could report the start.
         is_reported: nodes have listed a volume of `data`, so its absence means its removal.
@@ -66,6 +67,7 @@ class Migration(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
     began_at: datetime
     data: tuple[str, ...] = ()
     is_import: bool = False
+    is_job: bool = False
     restore: str = ""
     is_unconfirmed: bool = False
     is_reported: bool = False

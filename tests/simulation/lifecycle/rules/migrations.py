@@ -12,8 +12,8 @@ NOTICED = 2.0
 
 def check(story: Story) -> Iterator[Failure]:
     for volume, work in story.works():
-        if work.by.program.kind is Kind.JOB:
-            continue  # rule 4 is about jobs
+        if work.by.program.kind is Kind.JOB and not work.by.program.migrates:
+            continue  # rule 4 is about other jobs
         if work.by.program.kind is Kind.DATABASE and not work.by.has_check:
             continue  # as in Compose, it counts as ready when its process runs
         for one in (_rolled_back, _ended_silently, _forgotten, _second_migration):

@@ -17,6 +17,7 @@ from tests.simulation.lifecycle.project import (
     with_backend,
     with_sidecar,
 )
+from tests.simulation.lifecycle.scripted.jobs import MIGRATED
 from tests.simulation.lifecycle.scripted.setting import SITE, WIKI, history
 from tests.simulation.releases.seen import Flaw
 
@@ -118,6 +119,25 @@ async def preview_fails_while_its_dependency_migrates(owner: Owner) -> None:
     file = released(released(file, "api", work=15), "web", start=4, flaw=Flaw.CRASHES)
     await owner.deploy(file, "--preview")
     await asyncio.sleep(15)
+
+
+@history()
+async def app_is_stopped_during_a_migration_job(owner: Owner) -> None:
+    await owner.deploy(MIGRATED)
+    owner.meanwhile(owner.deploy(released(MIGRATED, "migrate", work=60)))
+    await owner.sees_work_by("migrate", release=2)
+    await asyncio.sleep(5)
+    await owner.stop()
+    await asyncio.sleep(5)
+    assert (await owner.status()).says("migrate", "interrupted")
+
+
+@history()
+async def finished_migration_job_leaves_no_warning(owner: Owner) -> None:
+    await owner.deploy(MIGRATED)
+    await owner.deploy(released(MIGRATED, "migrate", work=10))
+    await owner.stop()
+    assert not (await owner.status()).says("interrupted")
 
 
 @history()

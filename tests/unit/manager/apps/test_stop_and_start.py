@@ -12,6 +12,7 @@ from manager.apps.history.versions import stored_versions
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
+from manager.state.lifecycle.dependencies import stored_dependencies
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.lifecycle import ServiceStop
@@ -288,3 +289,11 @@ def test_command_says_whether_it_ends_a_held_canary(command, names, options, end
             assert (await cluster.decide("promote")).succeeded
 
     run()
+
+
+@simulated
+async def test_dependencies_after_a_failed_deploy_are_those_of_the_version_that_runs(cluster):
+    await cluster.deploy(PAIR)
+    await cluster.deploy(project(db="slow", web="crash"))
+    assert cluster.versions() == {1: "deployed", 2: "failed"}
+    assert list(stored_dependencies(cluster.memory, APP)[f"{APP}_web"]) == [f"{APP}_db"]
