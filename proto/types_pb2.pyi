@@ -1287,6 +1287,7 @@ class RoutedPorts(_message.Message):
     IS_SIDECAR_FIELD_NUMBER: _builtins.int
     SIDECARS_FIELD_NUMBER: _builtins.int
     SIDECARS_WITHIN_FIELD_NUMBER: _builtins.int
+    IS_DATABASE_FIELD_NUMBER: _builtins.int
     host_address: _builtins.str
     in_update: _builtins.bool
     listens_within: _builtins.int
@@ -1294,6 +1295,7 @@ class RoutedPorts(_message.Message):
     shares_network: _builtins.bool
     is_sidecar: _builtins.bool
     sidecars_within: _builtins.int
+    is_database: _builtins.bool
     @_builtins.property
     def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -1313,10 +1315,11 @@ class RoutedPorts(_message.Message):
         is_sidecar: _builtins.bool = ...,
         sidecars: _abc.Iterable[_builtins.str] | None = ...,
         sidecars_within: _builtins.int = ...,
+        is_database: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "expected_within", b"expected_within", "host_address", b"host_address", "in_update", b"in_update", "is_sidecar", b"is_sidecar", "listens_within", b"listens_within", "ports", b"ports", "shares_network", b"shares_network", "sidecars", b"sidecars", "sidecars_within", b"sidecars_within"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["expected", b"expected", "expected_within", b"expected_within", "host_address", b"host_address", "in_update", b"in_update", "is_database", b"is_database", "is_sidecar", b"is_sidecar", "listens_within", b"listens_within", "ports", b"ports", "shares_network", b"shares_network", "sidecars", b"sidecars", "sidecars_within", b"sidecars_within"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

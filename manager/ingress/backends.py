@@ -11,7 +11,7 @@ from manager.ingress.handover import possible_specs, takes_route
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.tasks.slots import comparable_template
 from manager.orchestration.tasks.update_rules import rolls_back
-from manager.state.lifecycle.expected_ports import expected_ports
+from manager.state.lifecycle.expected_ports import expected_ports, is_first_start_of_database
 from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.sidecars import task_with_network
 from manager.state.slot_marks import is_replacing_at_once
@@ -152,6 +152,8 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
     if service is None or is_job(service.spec):
         return None
     ports = _own_ports(view, route_owner(view, service), task)
+    if is_first_start_of_database(view, task):
+        ports = replace(ports or RoutedPorts(), is_database=True)
     if not (sidecars := awaited_sidecars(view, service, task)):
         return ports
     seconds = sidecar_seconds(view, service)

@@ -45,6 +45,8 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         is_sidecar: only the sockets of its own processes count, also those on loopback.
         sidecars: its new sidecars that are not ready. After its own ports, the task waits for
             them for at most `sidecars_within` seconds.
+        is_database: a known database without a health check may be importing data. Before all
+            else, the task waits until its server listens.
     """
 
     ports: tuple[int, ...] = ()
@@ -57,6 +59,7 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     is_sidecar: bool = False
     sidecars: tuple[str, ...] = ()
     sidecars_within: int = 0
+    is_database: bool = False
 
 
 class LocalRestarts(msgspec.Struct, frozen=True, kw_only=True, gc=False):

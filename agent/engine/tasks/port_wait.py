@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 import structlog
 
 from agent.engine.container import Container
+from agent.engine.tasks.database_start import database_listens
 from agent.network.connections.listening_sockets import Listener, open_ports, tcp_listeners
 from shoal.common.clock import monotonic
 from shoal.model.apps.listening_ports import lasting_ports
@@ -87,6 +88,8 @@ class PortWait:
         if (routed := self._routed()) is None:
             return True
         if self._ports_ready_at is None:
+            if routed.is_database and not await self._has_database(container):
+                return False
             if not await self._has_ports(
                 container, routed, addresses, is_slow=may_start_slowly
             ):
@@ -98,6 +101,14 @@ class PortWait:
             return True
         limit = f"(for up to {routed.sidecars_within} s)"
         self.reason = Why.NO_SIDECAR_YET(", ".join(routed.sidecars[:_MAX_NAMED]), limit).text
+        return False
+
+    async def _has_database(self, container: Container) -> bool:
+        self._shortest_pause = _LISTING_PAUSE
+        if await asyncio.to_thread(database_listens, container.state.pid):
+            return True
+        if self._now() - self._began >= _SILENT_SECONDS:
+            self.reason = Why.NOT_LISTENING("of any number").text
         return False
 
     async def _has_ports(

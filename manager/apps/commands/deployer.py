@@ -43,7 +43,6 @@ from manager.apps.intents.scale import scale_intent
 from manager.apps.intents.update import check_update
 from manager.apps.networks.completion import with_networking
 from manager.apps.plan.canary.planning import automatic_notices
-from manager.apps.plan.databases.servers import may_be_postgres
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import DeployPlan, ObjectStep
@@ -68,6 +67,7 @@ from manager.operations.operations import Operations
 from manager.operations.store_writer import ATTEMPTS
 from manager.orchestration.services.first_start_records import entering
 from manager.state.data_locks import check_no_swap, check_unlocked
+from manager.state.database_servers import may_be_postgres
 from manager.state.keyed_changes import insert
 from manager.state.keyed_kinds import PLAN_INPUTS, records_of
 from manager.state.view import View

@@ -105,7 +105,8 @@ class Runs:
                 may_start=detach,
                 is_server=serves,
                 outlives_client=outlives_client,
-                caller=caller,
+                user=caller.name,
+                role=caller.role,
                 account=account_of(view, caller),
             )
             changes = (Create(service), insert(record))

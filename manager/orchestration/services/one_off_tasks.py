@@ -13,6 +13,7 @@ from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import why_it_must_leave
 from manager.state.caller_rights import lost_access
 from manager.state.view import View
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
@@ -35,8 +36,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if task is not None and not task.ended:  # it may still write to the data
             return NOTHING
         return Decision(groups=(Group((Delete(record),), "the run was removed"),))
-    app = app_of(service.spec.labels)
-    if record.caller is not None and lost_access(view, record.caller, record.account, app):
+    caller = Caller(kind=CallerKind.PERSON, name=record.user, role=record.role)
+    if lost_access(view, caller, record.account, app_of(service.spec.labels)):
         return Decision(groups=(Group((Delete(service),), "the run's caller has lost access"),))
     end = _end(view, record, task)
     if end is not None and now >= end:

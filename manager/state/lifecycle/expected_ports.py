@@ -1,7 +1,7 @@
 """Decides which ports an app's task must open before it takes over from the old ones. Pure.
 
 This is for tasks without a health check or a route. The wait is short and never fails: a
-release may stop listening on purpose.
+release may stop listening on purpose. Only a database's first start has no limit.
 """
 
 from collections.abc import Iterator
@@ -9,6 +9,8 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from manager.state.database_servers import server_of
+from manager.state.lifecycle.first_starts import may_start_slowly
 from manager.state.rollout_order import order_of
 from manager.state.serving import (
     holds_requests,
@@ -30,6 +32,7 @@ from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
 from shoal.model.sidecars import network_owner
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState, UpdateState
 
 _ANSWER_SECONDS = 3
@@ -72,6 +75,14 @@ def expected_ports(view: View, service: Service, task: Task) -> RoutedPorts | No
     if is_added and known.spec_version != service.spec_version:
         return brief if _is_in_gap(view, owner) else wait  # it may never listen
     return brief if is_asking else None
+
+
+def is_first_start_of_database(view: View, task: Task) -> bool:
+    """Whether only its listeners can show that a known database has finished an import."""
+    if not (_may_wait(view, task) and may_start_slowly(view, task)):
+        return False
+    server = server_of(task.spec.container_spec or ContainerSpec(), None)
+    return server is not None and server.is_started
 
 
 def _is_in_gap(view: View, name: str) -> bool:

@@ -3,7 +3,6 @@
 from collections.abc import Mapping
 from datetime import datetime
 
-from shoal.model.access.audit import Caller
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.ids import ServiceID
 from shoal.model.objects import KeyedObject
@@ -37,7 +36,8 @@ class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
         is_server: it runs the service's own program on the service's data, or is for a copy.
             The service is not started meanwhile.
         outlives_client: once it may start, the end of its lease does not stop it.
-        account: the mark of the caller's account. The run ends if the caller loses access.
+        user: who has started it, with `role` and the mark of the `account`. The run ends if
+            that user loses access.
     """
 
     table = "one-off"
@@ -48,7 +48,8 @@ class OneOff(KeyedObject, frozen=True, kw_only=True, gc=False):
     may_start: bool = False
     is_server: bool = False
     outlives_client: bool = False
-    caller: Caller | None = None
+    user: str = ""
+    role: str = ""
     account: str = ""
 
     @property

@@ -74,9 +74,7 @@ async def test_run_without_a_client_ends_when_its_user_is_removed(port):
         async with port.http.post(f"{port.url}{APP}/runs", json=body, ssl=deployer) as response:
             run = json.loads((await response.read()).splitlines()[-1])["ID"]
         assert view.service(run) is not None
-        await port.as_root(
-            f"DELETE /shoal/v1/access/users/{view.keyed(OneOff, run).caller.name}"
-        )
+        await port.as_root(f"DELETE /shoal/v1/access/users/{view.keyed(OneOff, run).user}")
         await until(lambda: view.service(run) is None)
 
 

@@ -11,7 +11,7 @@ from agent.engine.creation.image_defaults import merge
 from agent.engine.creation.usable_defaults import usable_defaults
 from agent.engine.health import health_check
 from agent.engine.mounts.requests import requested_mounts
-from manager.apps.plan.databases.servers import server_of
+from manager.state.database_servers import server_of
 from shoal.model.api.node_checks.image_launch import ImageLaunch
 from shoal.model.apps.members.groups import member_groups
 from shoal.model.container import ContainerConfig, HealthConfig, HostConfig

@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from manager.apps.plan.databases.findings import Mismatch, Place
-from manager.apps.plan.databases.servers import HOME, OLD_PGDATA, Product, Server
 from manager.apps.plan.databases.sites import Site
+from manager.state.database_servers import HOME, OLD_PGDATA, Product, Server
 
 Versions = Mapping[Place, str]
 """The major versions of PostgreSQL's data directories."""

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 from msgspec import Struct
 
 from manager.apps.plan.databases.findings import Place
-from manager.apps.plan.databases.servers import Server, clean_path
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.volumes.bind_volumes import nodes_with
 from manager.orchestration.scheduler.path_pins import path_rules, pinned_node
 from manager.orchestration.scheduler.volume_claims import is_abandoned, meets_constraints
+from manager.state.database_servers import Server, clean_path
 from manager.state.view import View, adopted_volumes, is_lost
 from shoal.model.defaults import mounts_in
 from shoal.model.host_paths import is_within

@@ -8,13 +8,6 @@ from manager.apps.plan.databases import wording
 from manager.apps.plan.databases.comparison import Comparison, Versions
 from manager.apps.plan.databases.evidence import Evidence
 from manager.apps.plan.databases.findings import Findings, Mismatch, Transition
-from manager.apps.plan.databases.servers import (
-    Product,
-    Server,
-    launch_settings,
-    may_be_postgres,
-    server_of,
-)
 from manager.apps.plan.databases.sites import Layout, Site, data_targets, sites_of
 from manager.apps.plan.databases.transitions import postgres_transition, series_transition
 from manager.apps.plan.planner import DeployPlan
@@ -23,6 +16,13 @@ from manager.apps.render.target import Target
 from manager.operations.credentials import registry_auth_of
 from manager.operations.image_logins import caller_logins
 from manager.operations.operations import Operations
+from manager.state.database_servers import (
+    Product,
+    Server,
+    launch_settings,
+    may_be_postgres,
+    server_of,
+)
 from manager.state.view import View, adopted_volumes
 from manager.store.draft import Draft
 from manager.store.tables import Tables

@@ -2,7 +2,7 @@
 
 from manager.apps.plan.databases.comparison import Comparison, Versions
 from manager.apps.plan.databases.findings import Effect, Transition
-from manager.apps.plan.databases.servers import ALPINE, AUTO_UPGRADE, Product, Server
+from manager.state.database_servers import ALPINE, AUTO_UPGRADE, Product, Server
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.spec.service import ServiceSpec
 

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from manager.apps.intents.kinds import DataSwap, Deploy, Rollback
 from manager.apps.plan.databases.findings import Effect, Findings, Mismatch
-from manager.apps.plan.databases.servers import HOME, may_be_postgres
 from manager.apps.plan.databases.switches import kept_copies, requesting, switch_for, unfinished
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.state.data_locks import check_unlocked
+from manager.state.database_servers import HOME, may_be_postgres
 from manager.state.member_groups import group_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.backup_or_restore import rollback_command

@@ -3,7 +3,7 @@
 import posixpath
 
 from manager.apps.plan.databases.findings import Mismatch
-from manager.apps.plan.databases.servers import HOME, OLD_PGDATA
+from manager.state.database_servers import HOME, OLD_PGDATA
 from manager.state.view import is_lost
 from shoal.model.objects import Node
 

@@ -1,6 +1,5 @@
 """Says why an update leaves a service without a running task. Pure."""
 
-from manager.apps.plan.databases.servers import server_of
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.database_mounts import database_mounts
@@ -8,6 +7,7 @@ from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.tasks.slots import slot_key_of
 from manager.orchestration.tasks.update_rules import starts_first
+from manager.state.database_servers import server_of
 from manager.state.member_groups import group_of
 from manager.state.rollout_order import is_stateless
 from manager.state.view import View, adopted_volumes

@@ -12,6 +12,7 @@ from manager.ingress.backends import routed_ports
 from manager.ingress.listening_ports import ListeningPortsFinder
 from manager.store.codec import encode
 from shoal.model.apps.listening_ports import ListeningPorts
+from shoal.model.apps.versions import short_name
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ids import NodeID
 from shoal.model.ingress.port_readiness import IMAGE_PORT
@@ -237,6 +238,28 @@ async def test_sidecar_that_follows_its_owner_waits_only_for_its_own_ports(
     await backends.shop.deploy(project(web="one", side=side))
     found = await backends.wait_in_deploy("side", project(web="two", side=side))
     assert found == replace(waits_for(9000), is_sidecar=True)
+
+
+@with_backends
+async def test_only_a_known_database_without_a_check_waits_in_its_first_start(backends):
+    shop, data = backends.shop, [{"type": "volume", "source": "data", "target": "/data"}]
+    db = {"image": "postgres:17", "volumes": data}
+    others = {
+        "client": db | {"command": ["sh", "-c", "pg_dump"]},
+        "checked": db | {"healthcheck": {"test": ["CMD", "true"]}},
+        "unknown": db | {"image": "store"},
+    }
+    waits = {}
+
+    def note(_events):
+        for service in shop.memory.services():
+            for task in shop.memory.tasks_of_service(service.id):
+                if (wait := routed_ports(shop.memory, task)) and wait.is_database:
+                    waits[short_name(service.spec)] = wait
+
+    shop.memory.listen(note)
+    await shop.deploy(project(db=db, **others) | {"volumes": {"data": {}}})
+    assert list(waits) == ["db"]
 
 
 @with_backends
