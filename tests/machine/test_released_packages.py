@@ -74,12 +74,12 @@ def check_runs(host: ScratchSystem, version: str) -> None:
 
 @pytest.mark.parametrize("commit", _TOO_OLD, ids=RELEASES.get)
 def test_older_release_is_upgraded_only_while_it_is_stopped(host, commit, upgrade) -> None:
+    if commit == SECOND:  # whose package does not depend on keepalived
+        host.run(_OLD_KEEPALIVED)
     check_names_both_ways(upgrade(status=1))
     check_names_both_ways(host.run(f"! {install(__version__)}"))
     check_runs(host, RELEASES[commit])
 
-    if commit == SECOND:  # whose package does not depend on keepalived
-        host.run(_OLD_KEEPALIVED)
     host.run("systemctl stop shoal")
     upgrade()
     check_runs(host, __version__)
