@@ -23,6 +23,7 @@ from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
 _log = structlog.get_logger(__name__)
 
 END_SECONDS = 8.0
+_SEARCH_SECONDS = 2.0
 _VOLUME_SECONDS = 20.0  # to unmount replicated volumes, while the network is still up
 _AFTER_GRACE_SECONDS = 20.0  # for SIGKILL to work, and for plugins to stop
 
@@ -57,6 +58,7 @@ async def shut_down(
     The session stays open for tasks in their grace period: without it the node would count as
     down, and their replacements and replicated volumes would not wait for them.
     """
+    await engine.data_watch.refresh(_SEARCH_SECONDS)  # a task with data does not move
     nodes.machine.is_shutting_down = True
     limit = MAX_STOP_CONTAINERS_SECONDS
     if (agent := membership.agent) is not None and not membership.removed:

@@ -1170,6 +1170,7 @@ class AssignedTask(_message.Message):
     LOCAL_RESTARTS_FIELD_NUMBER: _builtins.int
     DOCKERENV_FIELD_NUMBER: _builtins.int
     NAMESPACE_OWNERS_FIELD_NUMBER: _builtins.int
+    FILES_FROM_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     service_name: _builtins.str
@@ -1206,6 +1207,8 @@ class AssignedTask(_message.Message):
     def local_restarts(self) -> Global___LocalRestarts: ...
     @_builtins.property
     def namespace_owners(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
+    @_builtins.property
+    def files_from(self) -> Global___FileSource: ...
     def __init__(
         self,
         *,
@@ -1235,14 +1238,40 @@ class AssignedTask(_message.Message):
         local_restarts: Global___LocalRestarts | None = ...,
         dockerenv: _builtins.str = ...,
         namespace_owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
+        files_from: Global___FileSource | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "files_from", b"files_from", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "dockerenv", b"dockerenv", "drained", b"drained", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "container", b"container", "desired_state", b"desired_state", "dockerenv", b"dockerenv", "drained", b"drained", "files_from", b"files_from", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AssignedTask: _TypeAlias = AssignedTask  # noqa: Y015
+
+@_typing.final
+class FileSource(_message.Message):
+    """The earlier task whose files outside volumes a task gets."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TASK_FIELD_NUMBER: _builtins.int
+    VOLUMES_FIELD_NUMBER: _builtins.int
+    task: _builtins.str
+    @_builtins.property
+    def volumes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        task: _builtins.str = ...,
+        volumes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["task", b"task", "volumes", b"volumes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___FileSource: _TypeAlias = FileSource  # noqa: Y015
 
 @_typing.final
 class LocalRestarts(_message.Message):
@@ -2727,19 +2756,23 @@ class ContainerStatus(_message.Message):
     CONTAINER_ID_FIELD_NUMBER: _builtins.int
     PID_FIELD_NUMBER: _builtins.int
     EXIT_CODE_FIELD_NUMBER: _builtins.int
+    DATA_PATHS_FIELD_NUMBER: _builtins.int
     container_id: _builtins.str
     pid: _builtins.int
     exit_code: _builtins.int
+    @_builtins.property
+    def data_paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
         container_id: _builtins.str = ...,
         pid: _builtins.int = ...,
         exit_code: _builtins.int = ...,
+        data_paths: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["container_id", b"container_id", "exit_code", b"exit_code", "pid", b"pid"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["container_id", b"container_id", "data_paths", b"data_paths", "exit_code", b"exit_code", "pid", b"pid"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

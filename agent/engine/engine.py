@@ -179,6 +179,7 @@ class Engine:
         )
         self._creator = self._new_creator(state)
         self.container_files = ContainerFiles(self._preparer, images)
+        self.image_layers = images.layers
         self.data_watch = DataWatch(self.registry, volumes, images.layers, clock)
         self.execs = Execs(runtime, self._preparer, self.events)
 

@@ -174,6 +174,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
         last_addresses: the IP addresses that it had on each network, by the network's id.
         last_ports: the host ports that a task's container had, for a local restart.
         has_dockerenv: it has the layer with `/.dockerenv` and `/etc/mtab`.
+        data_paths: where a task of an app has databases or uploads in its writable layer.
     """
 
     networking: NetworkingConfig = NetworkingConfig()
@@ -197,6 +198,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
     last_addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
     last_ports: tuple[PortBinding, ...] = ()
     has_dockerenv: bool = False
+    data_paths: tuple[str, ...] = ()
 
     @property
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:

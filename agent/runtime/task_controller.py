@@ -74,6 +74,7 @@ class ContainerState(msgspec.Struct, frozen=True, kw_only=True):
     started_at: datetime | None = None
     addresses: tuple[str, ...] = ()
     ports: tuple[tuple[str, int, int], ...] = ()  # (protocol, target, published) in host mode
+    data_paths: tuple[str, ...] = ()
 
 
 class Controller(Protocol):
@@ -99,9 +100,9 @@ class Controller(Protocol):
     async def wait(self) -> bool:
         """Return True when the container exits with code 0; else raise `RuntimeFailure`.
 
-        Returns False if a user has restarted the container: the task continues, with a new
-        `state`. An unhealthy container is stopped and reported as a failure, unless its task
-        is spared.
+        Returns False if a user has restarted the container, or its data has changed: the task
+        continues, with a new `state`. An unhealthy container is stopped and reported as a
+        failure, unless its task is spared.
         """
         ...
 

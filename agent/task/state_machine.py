@@ -210,6 +210,7 @@ def with_container(status: TaskStatus, container: ContainerState) -> TaskStatus:
             container_id=container.container_id,
             pid=container.pid,
             exit_code=container.exit_code or 0,
+            data_paths=container.data_paths,
         ),
         addresses=container.addresses or status.addresses,
         ports=tuple(

@@ -17,15 +17,21 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
 
     `marker` exists during the copy, so that an interrupted copy is repeated.
     """
+    if not has_directory(root, destination) or not target.is_dir():
+        return
+    if not ((marker and marker.exists()) or is_empty(target)):
+        return
+    if marker:
+        marker.touch()
+    copy(volume, root, destination, target, "the image's content")
+    if marker:
+        marker.unlink()
+
+
+def copy(volume: str, root: Path, destination: str, target: Path, what: str) -> None:
+    """Copy as `fill` does, whatever `target` has. `what` names the files in an error."""
+    source = rootfs.open_inside(root, destination, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        source = rootfs.open_inside(root, destination, os.O_RDONLY | os.O_DIRECTORY)
-    except OSError:
-        return  # the image has no directory there
-    try:
-        if not target.is_dir() or not ((marker and marker.exists()) or is_empty(target)):
-            return
-        if marker:
-            marker.touch()
         paths = (f"/proc/{os.getpid()}/fd/{source}/.", f"{target}/.")
         done = subprocess.run(["cp", "-a", *paths], capture_output=True, check=False)
         if done.returncode != 0:  # cp sets modes as ACLs, which fails on some FUSE file systems
@@ -34,11 +40,9 @@ def fill(volume: str, root: Path, destination: str, target: Path, marker: Path |
         os.close(source)
     if done.returncode != 0:
         raise Conflict(
-            f"volume {volume} could not get the image's content:"
+            f"volume {volume} could not get {what}:"
             f" {done.stderr.decode(errors='replace').strip()}"
         )
-    if marker:
-        marker.unlink()
 
 
 def marker_of(mountpoint: str) -> Path:

@@ -77,6 +77,17 @@ class LocalRestarts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     delay_ms: int = 0
 
 
+class FileSource(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """The earlier task on the same node whose files outside volumes a task gets.
+
+    Attributes:
+        volumes: the new volumes that get a copy. Without any, the container gets all files.
+    """
+
+    task: TaskID
+    volumes: tuple[str, ...] = ()
+
+
 class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One task that this node has to run.
 
@@ -102,6 +113,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             has been ready once.
         local_restarts: only for the ingress, and for the tasks of `shoal deploy`.
         dockerenv: a value of `shoal.model.services.dockerenv.Default`.
+        files_from: only until the task runs.
     """
 
     id: TaskID
@@ -130,6 +142,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     may_start_slowly: bool = False
     local_restarts: LocalRestarts | None = None
     dockerenv: str = ""
+    files_from: FileSource | None = None
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -314,11 +314,15 @@ class ServiceVersion(Object, frozen=True, kw_only=True, gc=False):
 
 
 class ContainerStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
-    """The container of a task, as its agent reports it."""
+    """The container of a task, as its agent reports it.
+
+    `data_paths` are the databases and uploads that it has outside any volume.
+    """
 
     container_id: str = ""
     pid: int = 0
     exit_code: int = 0
+    data_paths: tuple[str, ...] = ()
 
 
 class TaskStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

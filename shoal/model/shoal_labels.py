@@ -103,9 +103,9 @@ UNPIN_PATHS = "shoal.volumes.unpin"
 volumes](docs/concepts/volumes.md#anonymous-volumes) at these paths never pin the service.
 """
 IGNORE_PATHS = "shoal.volumes.ignore"
-"""Service label (`/app/index.db,...`): No warning about [data outside
-volumes](docs/reference/volumes.md#data-outside-volumes) at or below these container paths; `/`
-turns the warning off.
+"""Service label (`/app/index.db,...`): The [data outside
+volumes](docs/reference/volumes.md#data-outside-volumes) at or below these container paths may
+be lost without a warning or consent; `/` means all.
 """
 SHARE_VOLUMES = "shoal.volumes.share"
 """Service label (`true`): Replicas that mount the same volume all run on its node.

@@ -1,11 +1,14 @@
-"""A database outside volumes causes a warning, whose steps move it into a volume."""
+"""Data outside volumes survives restarts, and the advice about it moves it into a volume."""
 
 import json
 import os
 import pty
+import re
 import subprocess
 
 import pytest
+
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 
@@ -20,6 +23,7 @@ services:
       placement: {constraints: [node.hostname == w1]}
 """
 FILE = "/app/data/notes.sqlite"
+NEW_SETTING = "    environment: {RELEASE: two}\n"
 
 
 class Project:
@@ -50,6 +54,12 @@ class Project:
             os.close(ours)
             os.close(theirs)
 
+    def inside(self, script):
+        return self.shoal("exec", "web", "sh", "-c", script)
+
+    def write(self, text):
+        (self.folder / "compose.yaml").write_text(text)
+
     def warnings(self):
         problems = json.loads(self.shoal("status", "notes", "--json"))["Problems"]
         return [problem for problem in problems if problem["ID"] == "outside-volumes/notes_web"]
@@ -67,24 +77,82 @@ def notes(cluster, tmp_path):
         project.shoal("rm", "--volumes", "--yes")
 
 
-def test_steps_of_the_warning_keep_the_database(notes):
-    assert not notes.warnings()
-    notes.shoal("exec", "web", "sh", "-c", f"mkdir -p /app/data; echo rows >{FILE}")
-    assert FILE in notes.decline("app", "restart")
-    (warning,) = notes.warnings()
-    _, copy, deploy, _ = warning["Actions"]
+def test_files_survive_a_crash_a_restart_and_a_stop(cluster, notes):
+    notes.write(COMPOSE.replace("placement: {constraints: [node.hostname == w1]}", ""))
+    notes.shoal("deploy")
+    notes.inside(f"mkdir -p /app/data; echo rows >{FILE}; echo key >/installed")
+    read = f"cat {FILE} /installed"
 
-    said = notes.shoal("app", "stop", "-y")
-    assert said.index(FILE) < said.index("Stopped")
-    assert notes.warnings()
+    def running():
+        only = ("-f", "desired-state=running", "--format={{.ID}} {{.CurrentState}}")
+        said = cluster.docker("m1", "service", "ps", *only, "notes_web")
+        return said.split()[0] if " Running" in said else None
+
+    first = running()
+    notes.inside("kill $(pidof sleep)")  # before any search has found the database
+    eventually(lambda: running() not in (None, first))
+    assert notes.inside(read) == "rows\nkey\n"
+    assert FILE not in notes.shoal("app", "restart")
+    assert notes.inside(read) == "rows\nkey\n"
+
+    notes.shoal("app", "stop")
+    notes.write(COMPOSE + NEW_SETTING)
+    assert FILE in notes.shoal("deploy", status=1)
+    notes.shoal("app", "start")
+    assert notes.inside(read) == "rows\nkey\n"
+    (warning,) = notes.warnings()
+    assert "has written" in warning["Title"]
+
+    notes.write(COMPOSE + "      labels: {shoal.volumes.ignore: /app/data}\n" + NEW_SETTING)
+    notes.shoal("deploy")
+    assert not notes.warnings()
+
+
+def with_advised_volume(said):
+    mount, name = re.search(
+        r"new volume (\S+) in web alone, and list (\S+) under", said
+    ).groups()
+    return f"    volumes: [{mount}]\nvolumes: {{{name}: {{}}}}\n"
+
+
+def test_deploy_with_the_advised_volume_keeps_the_files_and_their_owners(notes):
+    notes.inside(f"mkdir -p /app/data; echo rows >{FILE}; chown -R 33:34 /app/data")
+    notes.write(COMPOSE + NEW_SETTING)
+    volume = with_advised_volume(notes.shoal("deploy", status=1))
+    notes.write(COMPOSE + volume.replace("/app/data", FILE))
+    assert with_advised_volume(notes.shoal("deploy", status=1)) == volume
+
+    notes.write(COMPOSE.replace('sleep, "9999"', '"false"') + volume)
+    assert "--accept" not in notes.shoal("deploy", status=1)
+    eventually(lambda: notes.warnings())
+    notes.inside(f"echo more >>{FILE}")
+    notes.write(COMPOSE + NEW_SETTING + volume)  # which has the older copy now
+    volume = with_advised_volume(notes.shoal("deploy", status=1))
+
+    notes.write(COMPOSE + NEW_SETTING + volume)
+    notes.shoal("deploy")
+    said = notes.inside(f"cat {FILE}; stat -c %u:%g /app/data {FILE}")
+    assert said.split() == ["rows", "more", "33:34", "33:34"]
+    assert not notes.warnings()
+    notes.inside(f"rm {FILE}")
+    notes.shoal("app", "restart")
+    assert notes.inside("ls /app/data") == ""
+
+
+def test_steps_of_the_warning_keep_a_database_among_the_images_files(notes):
+    notes.inside("echo rows >/notes.sqlite")
+    notes.write(COMPOSE + NEW_SETTING)
+    assert "`shoal status notes` shows how" in notes.shoal("deploy", status=1)
+    (warning,) = notes.warnings()
+    stop, copy, deploy, _ = warning["Actions"]
+
+    notes.run("sh", "-c", stop["Command"])
     notes.run("sh", "-c", copy["Command"])
-    assert "./web-data:/app/data" in deploy["Note"]
-    mount = "    volumes: [./web-data:/app/data]\n"
-    (notes.folder / "compose.yaml").write_text(COMPOSE + mount)
+    assert "./web-data:/web-data" in deploy["Note"]
+    notes.write(COMPOSE + "    volumes: [./web-data:/web-data]\n")
     notes.shoal("deploy")
 
-    assert FILE not in notes.shoal("app", "restart")
-    assert notes.shoal("exec", "web", "cat", FILE) == "rows\n"
+    assert notes.inside("cat /web-data/notes.sqlite") == "rows\n"
     assert not notes.warnings()
 
 

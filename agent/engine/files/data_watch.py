@@ -20,11 +20,13 @@ from msgspec.structs import replace
 from agent.engine.anonymous_volume_watch import anonymous_mounts, is_told_to_save
 from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container
+from agent.engine.files.data_kinds import REDIS_SNAPSHOT
 from agent.engine.files.data_search import MAX_FOUND, Origin, find_data, find_snapshot
 from agent.runtime.oci.rootfs import UPPER
 from agent.volumes.local_driver import Volumes
 from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.clock import Clock, monotonic
+from shoal.model.api.host_usage import SEARCH_SECONDS
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError
@@ -61,7 +63,9 @@ class _Watched:
         self.searched_at: float | None = None
         self.seconds = 0.0
         self.is_final = False
-        self._keeps_snapshots = False
+        self.searched_end: datetime | None = None
+        self._data_paths = container.record.data_paths
+        self._keeps_snapshots = REDIS_SNAPSHOT in map(posixpath.basename, self._data_paths)
 
     def is_due(self, now: float, *, is_asked: bool = False) -> bool:
         if self.searched_at is None:
@@ -87,8 +91,13 @@ class _Watched:
             saved = (data for path, top in volumes.items() for data in find_snapshot(top, path))
             paths = {data.path for data in found}
             self.snapshots = tuple(data for data in saved if data.path not in paths)
+            self._data_paths = tuple(d.path for d in self.found if not d.anonymous_volume)
         self.seconds, self.is_final = thread_time() - began, has_ended
         self.has_result = True
+
+    def record_paths(self) -> None:
+        """Store the result in the container's record, from which its task reports it."""
+        self.container.change(data_paths=self._data_paths)
 
     def _is_told_to_save(self) -> bool:
         """The answer is kept, because an ended container's configuration cannot be read."""
@@ -141,6 +150,23 @@ class DataWatch:
         for watched in self._watched():
             if watched.is_due(monotonic()):
                 await self._search(watched)
+            else:  # a search may have outlasted its caller
+                watched.record_paths()
+
+    async def search_ended(self, container: Container) -> None:
+        """Search a container that has ended, so that its task's last status is complete."""
+        state = container.state
+        if state.running or state.started_at is None or not _is_of_app(container):
+            return
+        watched = self._known.setdefault(container.id, _Watched(container, state.started_at))
+        if watched.searched_end != state.finished_at and not container.removed:
+            watched.searched_end = state.finished_at
+            await self._search_within([watched], SEARCH_SECONDS)
+
+    async def search_again(self, container: Container) -> None:
+        """Search a container whose files have moved to another one."""
+        if (watched := self._known.get(container.id)) is not None:
+            await self._search(watched)
 
     async def refresh(self, seconds: float) -> None:
         """Search for a user who waits, beginning with the oldest results."""
@@ -222,6 +248,7 @@ class DataWatch:
             }
             layers = await self._layers(container.record.image_id)
             await self._threads.ask(container.id, partial(watched.search, layers, volumes))
+            watched.record_paths()
         except (ClusterError, OSError) as error:
             watched.is_final = not container.state.running
             watched.has_result = True

@@ -24,6 +24,7 @@ from agent.engine.tasks.crashed_tasks import CrashedTask
 from agent.engine.tasks.image_failures import ImageFailures
 from agent.engine.tasks.port_wait import PortWait
 from agent.engine.tasks.slow_starts import SlowStarts
+from agent.engine.tasks.task_files import TaskFiles
 from agent.engine.tasks.task_images import ImagePuller, TaskImages
 from agent.engine.tasks.task_seeds import TaskSeeds
 from agent.engine.tasks.task_to_container import attachments_of, container_of, with_own_sockets
@@ -123,6 +124,7 @@ class EngineController:
         self._engine = engine
         self._task_images = TaskImages(images, task, lambda: credentials.of(task.id))
         self._seeds = TaskSeeds(engine, self._task_images, task)
+        self._files = TaskFiles(engine, assignments)
         self._secrets_and_configs = secrets_and_configs
         self._task = task
         self._owners = sidecars.Owners(engine)
@@ -195,6 +197,7 @@ class EngineController:
         if not _is_running(container):
             await self._owners.wait_until_joinable(self._task, container)
             await task_volumes.wait_for_replicated(self._engine, self._task)
+        await self._files.take_over(self._latest_task(), container)
         await self._seeds.apply(container)
         try:
             start = partial(self._engine.lifecycle.start, container)
@@ -248,6 +251,7 @@ class EngineController:
             await self._after_step(container, "")
 
     async def _after_step(self, container: Container, error: str) -> None:
+        await self._engine.data_watch.search_ended(container)
         if self._crashes.has_crashed(container, failed=bool(error)):
             await self._crashes.hold(container)
             raise Crashed(error, partial(self._restart, container), self._release)
@@ -265,6 +269,8 @@ class EngineController:
         await self._post_start(container)  # runs again if a user has restarted the container
         while _is_running(container):
             if container.state.running and container.state.started_at != started_at:
+                return False
+            if self._files.has_news(container):
                 return False
             if container.has_lost_monitor and self._task.restart_condition in _RESTARTED:
                 await self._stop_failed(container)  # a lost exit code uses no restart attempt
@@ -367,6 +373,8 @@ class EngineController:
         """Free the task's secrets and address early. An error must not change how it ended."""
         try:
             await self._free()
+            if (container := self.find_container()) is not None:
+                await self._engine.data_watch.search_ended(container)
         except Exception:  # noqa: BLE001 - it is logged, and `remove` repeats the call
             _log.exception("secrets of an ended task not removed", task=self._task.id)
 
@@ -408,7 +416,9 @@ class EngineController:
         container = self.find_container()
         if container is None:
             return str(self._task_images.progress)
-        return "" if container.state.running else self._seeds.progress()
+        return (
+            "" if container.state.running else self._files.progress() or self._seeds.progress()
+        )
 
     def state(self) -> ContainerState:
         container = self.find_container()
@@ -432,6 +442,7 @@ class EngineController:
             started_at=state.started_at,
             addresses=(gateway.ipv4,) if gateway is not None else (),
             ports=tuple((p.protocol, p.container_port, p.host_port) for p in ports),
+            data_paths=container.record.data_paths,
         )
 
     def find_container(self) -> Container | None:

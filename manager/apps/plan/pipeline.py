@@ -277,7 +277,7 @@ class Pipeline:
     ) -> DeployPlan:
         """Add the files that old containers would lose, and how new containers start."""
         view, _, _, target = rendered
-        plan = await with_container_data(view, plan, self._ask_agent)
+        plan = await with_container_data(view, self._memory, plan, self._ask_agent)
         plan = await with_dockerenv(view, target, plan, self._ask_agent, now)
         return await asyncio.to_thread(with_first_starts, view, target, plan)
 

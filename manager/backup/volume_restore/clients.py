@@ -27,6 +27,7 @@ from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.lifecycle.waiting_replicas import has_present_task
 from manager.state.member_groups import is_certain_member
 from manager.state.view import View, is_stopped
+from manager.store.memory import Memory
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.lifecycle import is_temporary
@@ -75,7 +76,11 @@ def should_run(view: View, service: Service) -> bool:
 
 
 async def plan_clients(
-    view: View, app: str, volumes: Sequence[RestoredVolume], checks: WriteChecks, ask: AskAgent
+    view: Memory,
+    app: str,
+    volumes: Sequence[RestoredVolume],
+    checks: WriteChecks,
+    ask: AskAgent,
 ) -> Clients:
     """Return what the caller's restore does with the services that mount none of `volumes`."""
     users = [service for v in volumes for service in services_using(view, v.volume)]
@@ -161,7 +166,7 @@ def _why_not_initiated(view: View, job: Service, used: Sequence[str], dumped: se
 
 
 async def _why_spared(
-    view: View, service: Service, stopped: set[str], checks: WriteChecks, ask: AskAgent
+    view: Memory, service: Service, stopped: set[str], checks: WriteChecks, ask: AskAgent
 ) -> str:
     """Return why a client is not restarted, or "". `stopped` are services that it uses."""
     if stopped:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
 from manager.state.lifecycle.first_starts import may_start_slowly
+from manager.state.lifecycle.kept_files import handover_to, stored_paths
 from manager.state.lifecycle.local_restarts import local_restarts
 from manager.state.lifecycle.unhealthy_tasks import is_spared
 from manager.state.view import View
@@ -14,11 +15,12 @@ from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.assignment import AssignedTask, Assignments
+from shoal.model.assignment import AssignedTask, Assignments, FileSource
 from shoal.model.changes import Event
 from shoal.model.defaults import restart_rule
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service, Task
+from shoal.model.states import TaskState
 from shoal.model.volumes.locations import AnonymousVolumes
 
 
@@ -40,12 +42,16 @@ class TaskRules:
         return sorted({task.node_id for task in tasks if task.node_id and not task.ended})
 
     def added_to(self, view: View, assignments: Assignments) -> Assignments:
-        changed = {
-            key: ruled
-            for key, assigned in assignments.tasks.items()
-            if (task := view.task(key)) is not None
-            and (ruled := self._with_rules(view, task, assigned)) is not assigned
-        }
+        tasks = [task for key in assignments.tasks if (task := view.task(key)) is not None]
+        with_files = {task.service_id for task in tasks if stored_paths(task)}
+        changed = {}
+        for task in tasks:
+            assigned = assignments.tasks[task.id]
+            ruled = self._with_rules(view, task, assigned)
+            if task.service_id in with_files:
+                ruled = _with_file_source(view, task, ruled)
+            if ruled is not assigned:
+                changed[task.id] = ruled
         if not changed:
             return assignments
         return replace(assignments, tasks={**assignments.tasks, **changed})
@@ -67,6 +73,14 @@ class TaskRules:
                 return AppFacts()
             self._apps[app] = facts_of_app(view, app)
         return self._apps[app]
+
+
+def _with_file_source(view: View, task: Task, assigned: AssignedTask) -> AssignedTask:
+    found = handover_to(view, task) if task.status.state < TaskState.RUNNING else None
+    if found is None or found.source.node_id != task.node_id:
+        return assigned
+    volumes = tuple(mount.source for mount in found.volumes)
+    return replace(assigned, files_from=FileSource(task=found.source.id, volumes=volumes))
 
 
 def _affected_apps(event: Event, view: View) -> Iterable[str]:

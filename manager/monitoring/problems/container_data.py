@@ -11,6 +11,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions, edit_project
 from manager.monitoring.problems.wording import listed, sentences
 from manager.state.lifecycle import container_data as rule
+from manager.state.lifecycle.kept_files import holders
 from manager.state.view import View, is_lost
 from shoal.model.api.problems import OUTSIDE_VOLUMES, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.versions import app_of, short_name
@@ -18,7 +19,7 @@ from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import ServiceID
-from shoal.model.shoal_labels import IGNORE_PATHS, ignored_paths
+from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.container_data import UPLOADS, ContainerData
 
@@ -37,21 +38,24 @@ def data_outside_volumes(view: View, facts: Facts) -> Iterator[Problem]:
         judged = ((host, rule.at_risk(service.spec, data)) for host, data in reports)
         if kept := [(host, data) for host, data in judged if data.found]:
             hosts = sorted({host for host, _ in kept})
-            yield _problem(view, service.spec, [data for _, data in kept], hosts, facts.now)
+            yield _problem(view, service, [data for _, data in kept], hosts, facts.now)
 
 
 def _problem(
     view: View,
-    spec: ServiceSpec,
+    service: Service,
     reports: Sequence[ContainerData],
     hosts: Sequence[str],
     now: datetime,
 ) -> Problem:
     # The container that has run longest probably has the data, and not its successors.
     longest = sorted(reports, key=lambda data: data.run_time(now), reverse=True)
-    running = next((data for data in longest if not data.ended_at), None)
-    lost = next((data for data in longest if data.ended_at), None)
-    ended = next((data for data in longest if data.ended_at and data.container), None)
+    spec, statuses = service.spec, (task.status.container for task in holders(view, service))
+    passed_on = {status.container_id for status in statuses if status is not None}
+    present = [data for data in longest if not data.ended_at or data.container in passed_on]
+    left = [data for data in longest if data not in present]
+    lost = next(iter(left), None)
+    ended = next((data for data in left if data.container), None)
     paths = sorted({finding.path for data in reports for finding in data.found})
     return Problem(
         id=OUTSIDE_VOLUMES + spec.name,
@@ -60,14 +64,14 @@ def _problem(
         title=f"{spec.name} has {'left' if lost else 'written'} data outside its volumes:"
         f" {listed(paths)}",
         reason=sentences(
-            _risk(running) if running else "",
+            _risk(present[0]) if present else "",
             *(_loss(data) for data in dict.fromkeys((lost, ended)) if data),
             _note_on_replicas(spec, reports),
         ),
         services=(spec.name,),
         hosts=tuple(hosts),
         actions=(
-            *(_steps(view, spec, running, ended) or [_mount(view, spec, reports[0])]),
+            *(_steps(view, spec, present, ended) or [_mount(view, spec, reports[0])]),
             _ignore(view, spec, paths),
         ),
     )
@@ -76,9 +80,13 @@ def _problem(
 def _risk(data: ContainerData) -> str:
     anonymous = any(finding.anonymous_volume for finding in data.found)
     return (
-        f"A crash, restart, update or reboot replaces its container, and the new one starts"
-        f" without {rule.described(data.found)}"
-        + (". Only a single replica keeps an anonymous volume" if anonymous else "")
+        "After a deploy that changes its container, or the loss of its node, the service starts"
+        f" without {rule.described(data.found)}. No backup has those files"
+        + (
+            ". Only a single replica keeps an anonymous volume at a restart"
+            if anonymous
+            else ""
+        )
     )
 
 
@@ -104,24 +112,31 @@ def _note_on_replicas(spec: ServiceSpec, reports: Sequence[ContainerData]) -> st
 
 
 def _steps(
-    view: View, spec: ServiceSpec, running: ContainerData | None, ended: ContainerData | None
+    view: View, spec: ServiceSpec, present: Sequence[ContainerData], ended: ContainerData | None
 ) -> list[Action]:
-    """The service stops first, so that the copy is consistent and misses no write."""
-    steps, source, app = list[Action](), running or ended, app_of(spec.labels)
-    if running:
+    """For a copy by hand the service stops first, so that the copy misses no write."""
+    app, steps = app_of(spec.labels), list[Action]()
+    sources = present or ([ended] if ended else [])
+    if any(finding.kind != UPLOADS for data in sources for finding in data.found):
+        sources = sources[:1]  # only uploads can be merged
+    found = [finding for data in sources for finding in data.found]
+    if present and not ended and rule.fits_new_volumes(spec, found):
+        advice = rule.new_volume_advice(view, spec, found)
+        return [edit_project(view, app, "Keep the files in a volume", advice)]
+    if any(not data.ended_at for data in present):
         stop = f"shoal app stop -y {quote(f'{app}/{short_name(spec)}')}"
         steps.append(Action(label="Stop the service; its container stays", command=stop))
-    if source:
+    if sources:
         label = "Copy the files into the project's directory"
-        steps.append(Action(label=label, command=rule.copy_command(spec, source)))
-        advice = rule.volume_advice(spec, source.found)
+        steps.append(Action(label=label, command=rule.copy_command(spec, sources)))
+        advice = rule.volume_advice(spec, found)
         steps.append(edit_project(view, app, "Keep them in a volume", advice))
     actions = [
         replace(step, label=f"{number}. {step.label}") for number, step in enumerate(steps, 1)
     ]
-    if running and ended:
-        label = "To go on with the ended container's files instead, use this in step 2"
-        actions.append(Action(label=label, command=rule.copy_command(spec, ended)))
+    if present and ended:
+        label = "To go on with the ended container's files instead, copy those"
+        actions.append(Action(label=label, command=rule.copy_command(spec, [ended])))
     return actions
 
 
@@ -132,8 +147,7 @@ def _mount(view: View, spec: ServiceSpec, data: ContainerData) -> Action:
 
 
 def _ignore(view: View, spec: ServiceSpec, paths: Sequence[str]) -> Action:
-    """A comma would split a path in the label, so such a path needs all to be ignored."""
-    ignored = ",".join((*ignored_paths(spec.labels), *paths))
-    value = "/" if any("," in path for path in paths) else ignored
-    make = ServiceActions(view, [spec])
-    return make.add_label("If the files may be lost, ignore them", f"{IGNORE_PATHS}={value}")
+    label = rule.ignoring_label(spec, paths)
+    return ServiceActions(view, [spec]).add_label(
+        "If the files may be lost, ignore them", label
+    )

@@ -18,6 +18,7 @@ import msgspec
 from manager.orchestration.tasks.new_tasks import iteration_of
 from manager.orchestration.tasks.slots import by_slot, last_task, slot_key_of
 from manager.state.keyed_kinds import APP_HISTORY, records_of
+from manager.state.lifecycle.kept_files import last_holder
 from manager.state.lifecycle.restart_policy import ended_by_itself
 from manager.state.slot_marks import stays_ended
 from manager.state.start_failures import SPARE_TRIES, start_error
@@ -96,7 +97,7 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
 
     A finished slot keeps its last task, or the slot would look new and be filled again. A
     replacement that failed beside an active task is kept too, or it would be retried
-    immediately.
+    immediately. So is the task whose container has the slot's data outside volumes.
     """
     if limit < 0 or len(slot) <= limit:
         return ()
@@ -110,7 +111,8 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     if app_of(service.spec.labels) and ended and start_error(ended[-1]):
         room = max(room, SPARE_TRIES + 1)  # they record which nodes were tried
     surplus = max(len(ended) - room, 0)
-    return ended[: min(surplus, HISTORY_BATCH)]
+    holder = last_holder(slot)
+    return [task for task in ended[: min(surplus, HISTORY_BATCH)] if task is not holder]
 
 
 def _history_of_removed_nodes(

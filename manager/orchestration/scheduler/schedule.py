@@ -16,6 +16,7 @@ from zlib import crc32
 
 import msgspec
 
+from manager.orchestration.scheduler.file_homes import file_homes, only_at_home, waits_for_home
 from manager.orchestration.scheduler.move_targets import only_on, target_of
 from manager.orchestration.scheduler.node_choices import NodeChoices, spreads
 from manager.orchestration.scheduler.path_pins import placement_of, written_paths
@@ -197,7 +198,15 @@ class SchedulingPass:
                 yield from self._place_with_sidecars(task, demand, checks, tasks_per_node)
 
         others = []
+        homes = {} if self._trial else file_homes(self._view, tasks)
         for task in tasks:
+            if (home := homes.get(task.id)) is not None:
+                refused = self._choices.refused(demand, filters, home.id)
+                if refused is None:
+                    yield from place([task], (*filters, only_at_home(home)))
+                else:
+                    yield from self._keep_pending(task, waits_for_home(home, refused))
+                continue
             target = None if self._trial else self._target(task)
             groups = list(place([task], (*filters, only_on(target)))) if target else []
             if groups and assigned_nodes(groups, [task]):

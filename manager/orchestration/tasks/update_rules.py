@@ -1,8 +1,9 @@
 """Selects the update or rollback settings that currently apply to a service. Pure."""
 
 from manager.orchestration.tasks.sidecar_pairs import would_share_ports
-from manager.orchestration.tasks.slots import SlotKey
+from manager.orchestration.tasks.slots import SlotKey, slot_key_of
 from manager.state.lifecycle.job_runs import updates_like_job
+from manager.state.lifecycle.kept_files import handover_in_slot, stored_paths
 from manager.state.rollout_order import replaces_stateless
 from manager.state.view import View, adopted_volumes
 from shoal.model.defaults import UpdateRule, host_ports, update_rule
@@ -41,12 +42,20 @@ def starts_first(view: View, service: Service, slot_key: SlotKey) -> bool:
 
     Not if both tasks would need the same host-mode port (global services), share anonymous
     volumes, or share ports in one owner's network namespace (sidecars). Nor for a
-    service that is probably a job.
+    service that is probably a job, or if the new task gets the old one's files.
     """
     is_start_first = rule_of(service).order is UpdateOrder.START_FIRST
     overlaps = is_start_first or replaces_stateless(view, service, *slot_key)
     if not overlaps or adopted_volumes(view, service) or updates_like_job(view, service):
         return False
+    if _hands_over_files(view, service, slot_key):
+        return False
     if network_owner(service.spec) and would_share_ports(view, service.id, *slot_key):
         return False
     return not (slot_key[1] and any(p.published_port for p in host_ports(service.spec)))
+
+
+def _hands_over_files(view: View, service: Service, slot_key: SlotKey) -> bool:
+    tasks = filter(stored_paths, view.tasks_of_service(service.id))
+    living = [task for task in tasks if not task.ended and slot_key_of(task) == slot_key]
+    return handover_in_slot(view, living, service.spec) is not None

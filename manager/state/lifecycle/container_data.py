@@ -1,12 +1,13 @@
 """Decides which data that nodes find in containers is lost with them, and words that. Pure.
 
-Docker restarts the same container, so a database outside volumes survives there until the
-container is recreated. Here every restart creates a new container.
+As under Docker, such data survives a restart, but not a change of the container's image or
+settings. `kept_files` decides which task gets it.
 """
 
 import posixpath
 import re
 from collections.abc import Iterable, Sequence
+from itertools import chain, count
 from shlex import join, quote
 
 from msgspec.structs import replace
@@ -17,10 +18,18 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job, mounts_in
 from shoal.model.formats.wording import first_names
-from shoal.model.shoal_labels import PIN_VOLUMES, ignored_paths, is_on, unpinned_paths
+from shoal.model.shoal_labels import (
+    IGNORE_PATHS,
+    PIN_VOLUMES,
+    ignored_paths,
+    is_on,
+    unpinned_paths,
+)
+from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.container_data import UPLOADS, ContainerData, FoundData
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.locations import NodeVolumes
 
 _NAMED = 3
 _SHORT_ID = 12
@@ -79,13 +88,48 @@ def is_expendable(spec: ServiceSpec, data: FoundData) -> bool:
 
 def described(found: Iterable[FoundData]) -> str:
     """Name the data, as in `the SQLite database /app/db.sqlite3`."""
-    names = (
-        f"the uploads in {data.path}"
-        if data.kind == UPLOADS
-        else f"the {data.kind} database {data.path}"
-        for data in found
+    return first_names(list(dict.fromkeys(map(_name, found))), _NAMED)
+
+
+def _name(data: FoundData) -> str:
+    if not data.kind:  # a task's status has only the path
+        return f"the data in {data.path}"
+    if data.kind == UPLOADS:
+        return f"the uploads in {data.path}"
+    return f"the {data.kind} database {data.path}"
+
+
+def fits_new_volumes(spec: ServiceSpec, found: Iterable[FoundData]) -> bool:
+    """Whether a deploy can copy the data into volumes that hide none of the image's files."""
+    return (
+        has_one_pinned_replica(spec)
+        and not is_sidecar(spec)
+        and all(
+            data.directory.strip("/") and not (data.has_image_files or data.anonymous_volume)
+            for data in found
+        )
     )
-    return first_names(list(dict.fromkeys(names)), _NAMED)
+
+
+def new_volume_advice(view: View, spec: ServiceSpec, found: Iterable[FoundData]) -> str:
+    """Say which volumes to add, with names that the app has not used before."""
+    taken = {name for known in view.all_keyed(NodeVolumes) for name in known.report.local}
+    prefix, volumes = f"{app_of(spec.labels)}_", {}
+    for directory, folder in _folders(spec, found).items():
+        names = chain([folder], (f"{folder}-v{number}" for number in count(2)))
+        volumes[next(name for name in names if prefix + name not in taken)] = directory
+    mounts = ", ".join(f"{name}:{directory}" for name, directory in volumes.items())
+    return (
+        f"mount the new {'volume' if len(volumes) == 1 else 'volumes'} {mounts} in"
+        f" {short_name(spec)} alone, and list {', '.join(volumes)} under the top-level"
+        " `volumes`, so that the deploy copies the files there"
+    )
+
+
+def ignoring_label(spec: ServiceSpec, paths: Sequence[str]) -> str:
+    """A comma would split a path in the label, so such a path needs all to be ignored."""
+    ignored = ",".join(dict.fromkeys((*ignored_paths(spec.labels), *paths)))
+    return f"{IGNORE_PATHS}={'/' if any(',' in path for path in paths) else ignored}"
 
 
 def volume_advice(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
@@ -107,13 +151,14 @@ def volume_advice(spec: ServiceSpec, found: Sequence[FoundData]) -> str:
     return advice
 
 
-def copy_command(spec: ServiceSpec, data: ContainerData) -> str:
-    """Return a shell command that copies the data of a stopped container into new folders."""
-    folders, container = _folders(spec, data.found), data.container[:_SHORT_ID]
-    copy = join(("shoal", "cp", "--stopped", container))
+def copy_command(spec: ServiceSpec, containers: Sequence[ContainerData]) -> str:
+    """Return a shell command that copies the data of stopped containers into new folders."""
+    found = [finding for data in containers for finding in data.found]
+    folders = _folders(spec, found)
     service = f"{app_of(spec.labels)}/{short_name(spec)}"
     steps = [join(("mkdir", *folders.values()))]
-    for finding in data.found:
+    for container, finding in ((d.container, own) for d in containers for own in d.found):
+        copy = join(("shoal", "cp", "--stopped", container[:_SHORT_ID]))
         folder = folders[finding.directory]
         source = finding.path if finding.has_image_files else f"{finding.directory}/."
         steps.append(f"{copy} {join((f'{service}:{source}', folder))}")
@@ -121,9 +166,7 @@ def copy_command(spec: ServiceSpec, data: ContainerData) -> str:
         if finding.has_image_files and finding.kind == "SQLite":
             log = quote(f"{service}:{finding.path}-wal")
             steps.append(f"({copy} {log} {folder} 2>/dev/null || true)")
-    owners = {
-        folders[finding.directory]: finding.owner for finding in data.found if finding.owner
-    }
+    owners = {folders[finding.directory]: finding.owner for finding in found if finding.owner}
     steps += (join(("sudo", "chown", "-R", owner, folder)) for folder, owner in owners.items())
     return " && ".join(dict.fromkeys(steps))
 

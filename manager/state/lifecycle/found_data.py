@@ -5,6 +5,7 @@ expendable. A failover does not ask: the data of a lost node is out of reach any
 """
 
 from manager.state.lifecycle.container_data import at_risk, is_checked
+from manager.state.lifecycle.kept_files import stored_paths
 from manager.state.sidecars import linked_services
 from manager.state.view import View
 from shoal.model.objects import Service, Task
@@ -30,6 +31,8 @@ def _has_data(view: View, service: Service, task: Task) -> bool:
         if data.task_id == task.id
         for path, volume in data.paths.items()
     )
+    # A task that has taken over the files has them in its status before its node searches it.
+    found += tuple(FoundData(kind="", path=path, directory=path) for path in stored_paths(task))
     if not found or not is_checked(view, service.spec):
         return False
     data = ContainerData(service=service.id, started_at=task.created_at, found=found)

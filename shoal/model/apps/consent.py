@@ -37,7 +37,7 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "The service starts without its data, and writes new data elsewhere.",
     ),
     RiskKind.OUTSIDE_VOLUMES: _stops(
-        "A container with data outside its volumes is replaced, stopped or removed.",
+        "A container with data outside its volumes is changed, moved or removed.",
         "Those files are lost.",
     ),
     RiskKind.UNTRACKED_FILES: _stops(

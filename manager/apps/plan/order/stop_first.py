@@ -8,6 +8,7 @@ from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.tasks.slots import slot_key_of
 from manager.orchestration.tasks.update_rules import starts_first
 from manager.state.database_servers import server_of
+from manager.state.lifecycle.kept_files import handover, stored_paths
 from manager.state.member_groups import group_of
 from manager.state.rollout_order import is_stateless
 from manager.state.view import View, adopted_volumes
@@ -49,7 +50,7 @@ def gets_first_volume(change: AppChange, step: ServiceStep) -> bool:
     return (
         not can_overlap(spec)
         and can_overlap(with_mounts(spec, ()))
-        and all(is_stateless(task.service_spec) for task in tasks)
+        and all(is_stateless(task.service_spec) and not stored_paths(task) for task in tasks)
         and is_stateless(step.before.spec)
     )
 
@@ -76,6 +77,8 @@ def why_all_stop(change: AppChange, known: Circumstances, step: ServiceStep) -> 
     if count > 1 and not _has_node_ports(spec):
         return ""
     cause = _why_stop_first(change.view, step, is_in_place=is_in_place)
+    if any(handover(change.view, task, spec, stored_paths(task)) for task in running):
+        cause = "the new task gets the files that the old one has outside its volumes"
     tasks = "its only task stops" if count == 1 else "each node's task stops"
     return f"{tasks} before the new one starts, because {cause}"
 

@@ -17,6 +17,7 @@ from agent.engine.container import Container
 from agent.engine.container_index import Registry
 from agent.engine.engine import Engine
 from agent.engine.events import EventBus
+from agent.engine.files.data_watch import DataWatch
 from agent.engine.lifecycle.background_tasks import BackgroundTasks
 from agent.engine.lifecycle.commands import Lifecycle
 from agent.engine.lifecycle.container_remove import ContainerRemover
@@ -104,6 +105,7 @@ class Bench:
         self.has_manager = True
         self.execs = None  # the task has no hooks
         self.volumes = None  # and no mounts
+        self.data_watch = Mock(DataWatch)
         self.registry = Registry(random.Random(1))
         self.lifecycle = Lifecycle(
             cast("Runtime", self.process),

@@ -4,13 +4,19 @@ import asyncio
 from types import SimpleNamespace
 from urllib.parse import parse_qs
 
+import pytest
+from msgspec.structs import replace
+
 from manager.api.apps.deploys import AppHandlers
 from manager.apps.commands.deployer import Deployer
 from manager.apps.plan.container_data import restart_risks
 from manager.store.codec import encode
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.host_usage import HostUsage
+from shoal.model.changes import Create
+from shoal.model.objects import ContainerStatus
 from shoal.model.volumes.container_data import ContainerData, FoundData
+from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.builders import at
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 
@@ -90,3 +96,55 @@ async def test_plan_of_an_apps_removal_warns_of_data_outside_volumes(shop: AppCl
     (warning,) = (await AppHandlers(shop.manager.backend).plan_removal(call)).warnings
     assert warning.startswith(NAMED)
     assert "those files are deleted with it" in warning
+
+
+async def reporting(shop: AppCluster, *volumes: str) -> None:
+    """The task of `web` has its database in its status, and its node has these volumes."""
+    task = shop.memory.task(*shop.running("web"))
+    container = ContainerStatus(container_id="c1", data_paths=(DB.path,))
+    await shop.report(task, replace(task.status, container=container))
+    report = VolumeReport(local=volumes)
+    await shop.manager.write(
+        Create(NodeVolumes(id=NodeVolumes.id_for(task.node_id), report=report))
+    )
+
+
+@simulated
+async def test_status_counts_for_a_node_that_does_not_respond(shop: AppCluster) -> None:
+    await shop.deploy(project(web="old"))
+    await reporting(shop)
+    (risk,) = await shop.risks(project(web="new"))
+    assert "has the data in /app/db.sqlite outside its volumes" in risk
+    assert "add shoal.volumes.ignore=/app/db.sqlite to its deploy.labels" in risk
+    assert await restart_risks(shop.memory, [shop.service("web")], shop.answer) == ()
+    assert not await shop.risks(project(web="old"), force_recreate=True)
+
+
+def mounting(target: str = "/app", **mount) -> dict:
+    volume = {"type": "volume", "source": "data", "target": target, **mount}
+    return {"image": "new", "volumes": [volume]}
+
+
+@pytest.mark.parametrize(
+    ("services", "existing", "is_kept"),
+    [
+        ({"web": mounting()}, (), True),
+        ({"web": mounting()}, ("shop_data",), False),
+        ({"web": mounting("/db")}, (), False),
+        ({"web": mounting(read_only=True)}, (), False),
+        ({"web": mounting(volume={"subpath": "a"})}, (), False),
+        ({"web": mounting(), "worker": mounting()}, (), False),
+        ({"web": mounting() | {"deploy": {"replicas": 2}}}, (), False),
+    ],
+)
+def test_only_a_volume_that_gets_the_files_needs_no_consent(
+    services, existing, is_kept
+) -> None:
+    @simulated
+    async def check(shop: AppCluster) -> None:
+        await shop.deploy(project(web="old"))
+        await reporting(shop, *existing)
+        risks = await shop.risks(project(**services) | {"volumes": {"data": {}}})
+        assert any("outside its volumes" in risk for risk in risks) is not is_kept
+
+    check()

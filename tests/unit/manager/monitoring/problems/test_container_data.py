@@ -14,6 +14,7 @@ from shoal.model.api.problems import is_alerted
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.states import NodeState
 from shoal.model.volumes.container_data import ContainerData, FoundData
+from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.builders import at, make_node, make_service, make_task, tables
 
 DB = FoundData(kind="SQLite", path="/app/data/db.sqlite", directory="/app/data")
@@ -45,8 +46,28 @@ def warning(service, *reports, origin=(DEPLOYED,)):
     return next((problem for problem in problems if problem.id == ID), None)
 
 
+def test_warning_names_a_volume_that_no_node_has() -> None:
+    mount, _ = warning(web(), running(DB)).actions
+    assert "mount the new volume web-data:/app/data in web alone" in mount.note
+    used = NodeVolumes(
+        id=NodeVolumes.id_for("n1"), report=VolumeReport(local=("shop_web-data",))
+    )
+    mount, _ = warning(web(), running(DB), origin=(DEPLOYED, used)).actions
+    assert "web-data-v2:/app/data" in mount.note
+
+
+def test_steps_merge_the_uploads_of_all_replicas() -> None:
+    uploads = FoundData(kind="uploads", path="/media", directory="/media")
+    reports = running(uploads, container="one"), running(uploads, container="two")
+    _, copy, _, _ = warning(web(deploy={"replicas": 2}), *reports).actions
+    assert copy.command == (
+        "mkdir web-media && shoal cp --stopped one shop/web:/media/. web-media"
+        " && shoal cp --stopped two shop/web:/media/. web-media"
+    )
+
+
 def test_warning_names_the_path_and_the_steps_in_their_order() -> None:
-    problem = warning(web(), running(replace(DB, owner="33:33")))
+    problem = warning(web(deploy={"replicas": 2}), running(replace(DB, owner="33:33")))
     assert (problem.severity, is_alerted(problem)) == ("warning", True)
     assert problem.title.endswith("outside its volumes: /app/data/db.sqlite")
     stop, copy, deploy, ignore = problem.actions
@@ -70,7 +91,7 @@ def test_advice_does_not_hide_the_program_under_a_volume() -> None:
 def test_path_stays_one_word_of_the_command() -> None:
     directory = "/a b/$(id);'"
     odd = replace(DB, path=f"{directory}/db.sqlite", directory=directory)
-    words = shlex.split(warning(web(), running(odd)).actions[1].command)
+    words = shlex.split(warning(web(), ended(odd, container="running")).actions[0].command)
     assert words == [
         "mkdir",
         "web-id",
