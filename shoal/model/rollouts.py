@@ -92,6 +92,19 @@ class RolloutResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     enabled_ingress: bool = False
 
 
+class OwedUrls(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """URLs that have not worked since a rollout broke them.
+
+    Attributes:
+        rollout: the `uid` of the record. A manager of 0.7 leaves the field to the next one.
+        working: they responded without a server error before, and `served` with 2xx or 3xx.
+    """
+
+    rollout: str = ""
+    working: tuple[str, ...] = ()
+    served: tuple[str, ...] = ()
+
+
 class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The newest rollout of an app, keyed by the app. The next one replaces it.
 
@@ -114,6 +127,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
         known_domains: the app's domains that had a certificate before.
         is_held: nothing is left to do until a canary is promoted or aborted.
         earlier: the version and the result of the rollout before it, for a late follower.
+        owed: what it has inherited; once it has ended, what it leaves to the next one.
     """
 
     table = "rollout"
@@ -142,6 +156,12 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     is_held: bool = False
     result: RolloutResult | None = None
     earlier: tuple[int, RolloutResult] | None = None
+    owed: OwedUrls = OwedUrls()
+
+    @property
+    def owed_urls(self) -> OwedUrls:
+        """`owed`, unless it is left over from an earlier rollout."""
+        return self.owed if self.owed.rollout == self.uid else OwedUrls()
 
     @property
     def is_running(self) -> bool:
@@ -283,6 +303,7 @@ class RolloutTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
             not the first one.
         checked_since: when the response check began to probe.
         working_urls: the app's URLs that responded without an error when the rollout began.
+        served_urls: those of them that responded with 2xx or 3xx.
     """
 
     table = "rollout-timers"
@@ -295,4 +316,5 @@ class RolloutTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
     taken_over_at: datetime = EPOCH
     checked_since: datetime | None = None
     working_urls: tuple[str, ...] = ()
+    served_urls: tuple[str, ...] = ()
     enabled_ingress: bool = False

@@ -33,7 +33,7 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.objects import Object
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import AppRollout, OwedUrls, Phase
 
 _log = structlog.get_logger(__name__)
 
@@ -140,6 +140,7 @@ class Driver:
         has_consent = caller.is_limited and self._rollout.ingress_email is not None
         with acting_as(SHOAL if has_consent else caller):
             check = None if has_failed else await self._checked(shell)
+        owed = OwedUrls() if check else await self._urls.owed_without_check(shell.states.timers)
 
         def ended(view: View, stored: AppRollout) -> AppRollout:
             stored = self._with_progress(stored)
@@ -148,7 +149,7 @@ class Driver:
             stored = (
                 check.applied_to(view, stored, result)
                 if check
-                else replace(stored, result=result)
+                else replace(stored, result=result, owed=owed)
             )
             return with_way_back(view, stored, self._clock.now())
 
@@ -225,4 +226,9 @@ class Driver:
     async def _stop(self, reason: str) -> None:
         result = stopped(self._rollout.app, reason)
         _log.info("deploy ended", app=self._rollout.app, summary=result.summary)
-        await self._writer.save(lambda s: replace(self._with_progress(s), result=result))
+        owed = self._rollout.owed_urls
+        if self._shell is not None and self._writer.stored() is not None:
+            owed = await self._urls.owed_without_check(self._shell.states.timers)
+        await self._writer.save(
+            lambda stored: replace(self._with_progress(stored), result=result, owed=owed)
+        )

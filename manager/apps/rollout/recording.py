@@ -106,7 +106,9 @@ def recording(
     has_other_work = (work and work.job) or (awaited and awaited.rule != (work and work.rule))
     if is_new_version or has_other_work or not _includes(operations, stored, wanted):
         earlier = (stored.app_version, stored.result) if stored.result else None
-        wanted = replace(wanted, requests=requests, earlier=earlier)
+        owed = stored.owed_urls
+        owed = replace(owed, rollout=wanted.uid) if owed.working else owed
+        wanted = replace(wanted, requests=requests, earlier=earlier, owed=owed)
         return put(view, wanted), *_awaiting(view, wanted, work), *_ordering(view, wanted, plan)
     # A rollback joins too: a new rollout would forget the timeout, the email and the removals.
     email = stored.ingress_email

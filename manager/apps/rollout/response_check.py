@@ -8,6 +8,7 @@ from typing_extensions import override
 
 from manager.apps.api_views.app import service_status
 from manager.apps.plan.steps import Action
+from manager.apps.rollout.expected_urls import expected_of, judged_urls, left_owing
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.reporting.results import (
     after_server_errors,
@@ -24,11 +25,10 @@ from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.clock import Clock
 from shoal.common.deploy_checks.answers import (
     DEFAULT_SECONDS,
-    ERROR_SECONDS,
     Expected,
     failed_probes,
+    new_errors,
     note_slow_probes,
-    server_errors,
 )
 from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.common.deploy_checks.verification import (
@@ -39,7 +39,6 @@ from shoal.common.deploy_checks.verification import (
 from shoal.model.api.apps.deploys import Progress, ServiceFailure, ServiceStatus
 from shoal.model.api.apps.probes import Probe
 from shoal.model.apps.versions import SHOAL_DOMAIN, short_name
-from shoal.model.canary.settings import Judged, canary_settings
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import urls_of
@@ -100,7 +99,8 @@ class ResponseCheck(LocalCluster):
         self._services = {rollout.services[s.spec.name].key: s for s in services}
         self._is_silent: dict[str, bool] = {}
         self._has_errors: dict[str, bool] = {}
-        self._expected = _expected(view, rollout, timers)
+        self._expected = expected_of(view, rollout, timers)
+        self._last_probes: dict[str, list[Probe]] = {}
         begun = view.keyed(RolloutCheck, rollout.app)
         shown = begun.ingress if begun is not None and begun.rollout == rollout.uid else ()
         self._was_starting_ingress = any(isinstance(line, Progress) for line in shown)
@@ -167,7 +167,7 @@ class ResponseCheck(LocalCluster):
             if excuse := _excuse(self._view, service):
                 self.obstacle = f"{failure.service} does not respond: {excuse}"
             elif self._has_errors[service.spec.name]:
-                outcome = after_server_errors(self._view, self._rollout)
+                outcome = after_server_errors(self._view, self._rollout, urls_of(service.spec))
                 self.unanswered[service.spec.name] = replace(failure, outcome=outcome)
             else:
                 self.unanswered[service.spec.name] = failure
@@ -175,7 +175,7 @@ class ResponseCheck(LocalCluster):
     async def _check_bystanders(
         self, seconds: int, waited: float
     ) -> tuple[ServiceFailure, ...]:
-        """Check the app's other services, if a URL of theirs has turned to server errors."""
+        """Check the app's other services, if a URL of theirs has turned to errors."""
         view, expected = self._view, self._expected
         others = {
             short_name(service.spec): service
@@ -230,9 +230,8 @@ class ResponseCheck(LocalCluster):
         is_wanted = tasks is not None and (tasks.desired or tasks.lacks_nodes)
         probes = await super().probe(service) if is_wanted else []
         name, is_mute = self._services[service.name].spec.name, bool(failed_probes(probes))
-        self._has_errors[name] = not is_mute and bool(
-            server_errors(probes, self._expected.urls)
-        )
+        self._has_errors[name] = not is_mute and bool(new_errors(probes, self._expected))
+        self._last_probes[name] = probes
         self._is_silent[name] = is_mute or self._has_errors[name]
         return probes
 
@@ -253,18 +252,9 @@ class ResponseCheck(LocalCluster):
         elif self.obstacle:
             summary = unchecked_summary(rollout.app, self.obstacle)
             result = replace(result, succeeded=False, summary=summary)
-        return replace(rollout, services=steps, result=result)
-
-
-def _expected(view: View, rollout: AppRollout, timers: RolloutTimers) -> Expected:
-    """`judge: off` excuses a service's own URLs, and all if each changed service has it."""
-    services = view.services_of_app(rollout.app)
-    changed = {name for name, step in rollout.services.items() if step.action != Action.KEEP}
-    unjudged = {service.spec.name for service in services if not _is_judged(service)}
-    urls = _judged_urls(services)
-    if changed and changed <= unjudged:
-        urls.clear()
-    return Expected(urls.intersection(timers.working_urls), rollout.timeout or ERROR_SECONDS)
+        ended = replace(rollout, services=steps, result=result)
+        probes = [probe for own in self._last_probes.values() for probe in own]
+        return replace(ended, owed=left_owing(ended, self._expected, probes))
 
 
 async def silent_services(
@@ -281,18 +271,10 @@ async def silent_services(
         if not _excuse(view, service)
     ]
     cluster = LocalCluster(operations)
-    expected = Expected(_judged_urls(services).intersection(working_urls))
+    expected = Expected(judged_urls(services).intersection(working_urls))
     failures = await await_answers(cluster, statuses, shown, DEFAULT_SECONDS, {}, 0, expected)
     warnings = [line for line in shown.lines.values() if isinstance(line, str)]
     return [replace(f, outcome="") for f in failures], warnings  # their ports are unchanged
-
-
-def _judged_urls(services: Iterable[Service]) -> set[str]:
-    return {url for service in filter(_is_judged, services) for url in urls_of(service.spec)}
-
-
-def _is_judged(service: Service) -> bool:
-    return canary_settings(service.spec.labels).judge is not Judged.OFF
 
 
 def _lacks_traefik(view: View) -> bool:

@@ -2,11 +2,11 @@
 
 import asyncio
 from contextlib import suppress
-from http import HTTPStatus
 
 from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action
+from manager.apps.rollout.expected_urls import expected_of, left_owing, working_urls
 from manager.apps.rollout.states import Rollout, States
 from manager.ingress.handover import kept_labels
 from manager.operations.operations import Operations
@@ -14,11 +14,13 @@ from manager.state.serving import gets_requests
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.waiting import wait_for_event
-from shoal.model.api.apps.probes import ProbeOutcome
+from shoal.model.api.apps.probes import Probe
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import update_rule
+from shoal.model.ingress.probes import serves_page
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, RolloutTimers
+from shoal.model.rollouts import AppRollout, OwedUrls, RolloutTimers
 from shoal.model.states import UpdateOrder
 
 _HEAD_START_SECONDS = 1.0
@@ -36,18 +38,24 @@ class WorkingUrls:
         timers = view.keyed(RolloutTimers, rollout.app)
         is_own = timers is not None and timers.rollout == rollout.uid
         # A superseded rollout leaves its timers. It may have broken a URL already.
-        has_written = timers is not None and any(
-            t.restarts is not None for t in timers.services.values()
-        )
-        self._urls = set(timers.working_urls if timers and (is_own or has_written) else ())
+        known = timers if timers and (is_own or _has_written(timers)) else None
+        self._urls = set(known.working_urls if known else ())
+        self._served = set(known.served_urls if known else ())
         is_known = rollout.canary.skip or not rollout.changed or (is_own and self._urls)
         self._unprobed = [] if is_known else _visited(view, rollout.app)
         # The timers are first stored after the head start, so a new leader gives no second one.
         self._needs_head_start = bool(self._unprobed) and not is_own
 
     async def find(self) -> None:
-        await run_all(_probe(self._operations, s, self._urls) for s in self._unprobed)
+        await run_all(map(self._note, self._unprobed))
         self._is_done.set()
+
+    async def _note(self, service: Service) -> None:
+        probes = await _probe(self._operations, service)
+        working = working_urls(probes)
+        self._urls |= working
+        if not _restores_deployed_version(self._operations.memory, self._rollout):
+            self._served |= working & {p.address for p in probes if serves_page(p.status)}
 
     async def precede(self, rollout: Rollout) -> None:
         """Wait only if the first writes may end an old task before it has answered."""
@@ -61,24 +69,53 @@ class WorkingUrls:
             await wait_for_event(self._is_done, _HEAD_START_SECONDS)
 
     def noted_in(self, states: States) -> States:
-        urls = () if self._rollout.canary.skip else tuple(sorted(self._urls))
-        return replace(states, timers=replace(states.timers, working_urls=urls))
+        if self._rollout.canary.skip:
+            return states
+        urls, served = tuple(sorted(self._urls)), tuple(sorted(self._served))
+        timers = replace(states.timers, working_urls=urls, served_urls=served)
+        return replace(states, timers=timers)
+
+    async def owed_without_check(self, timers: RolloutTimers) -> OwedUrls:
+        """Return what the rollout owes if it fails before its response check."""
+        operations, rollout = self._operations, self._rollout
+        expected = expected_of(operations.memory, rollout, timers)
+        if not (expected.urls and _has_written(timers)):
+            return rollout.owed_urls
+        return left_owing(rollout, expected, await _quick_probes(operations, rollout.app))
+
+
+def _has_written(timers: RolloutTimers) -> bool:
+    return any(own.restarts is not None for own in timers.services.values())
+
+
+def _restores_deployed_version(view: View, rollout: AppRollout) -> bool:
+    """Such a version has worked, even if it lacks a page that a later one has added."""
+    version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
+    old = view.keyed(AppVersion, f"{rollout.app}/{version.restores}") if version else None
+    return old is not None and old.state is VersionState.DEPLOYED
 
 
 async def urls_working_now(operations: Operations, app: str) -> tuple[str, ...]:
     """Return the app's URLs that answer at once. This is for a command without a rollout."""
-    urls = set[str]()
+    return tuple(sorted(working_urls(await _quick_probes(operations, app))))
+
+
+async def _quick_probes(operations: Operations, app: str) -> list[Probe]:
+    """Return the probes of the services that answer within the head start."""
+    probes: list[Probe] = []
+
+    async def add(service: Service) -> None:
+        probes.extend(await _probe(operations, service))
+
     with suppress(TimeoutError):
         async with asyncio.timeout(_HEAD_START_SECONDS):
-            await run_all(_probe(operations, s, urls) for s in _visited(operations.memory, app))
-    return tuple(sorted(urls))
+            await run_all(map(add, _visited(operations.memory, app)))
+    return probes
 
 
-async def _probe(operations: Operations, service: Service, working: set[str]) -> None:
-    probes = await operations.probe_service(service)
-    answered = {p.address for p in probes if p.outcome is ProbeOutcome.ANSWERED}
-    failed = {p.address for p in probes if p.status >= HTTPStatus.INTERNAL_SERVER_ERROR}
-    working |= answered.intersection(urls_of(service.spec)) - failed
+async def _probe(operations: Operations, service: Service) -> list[Probe]:
+    urls = urls_of(service.spec)
+    return [probe for probe in await operations.probe_service(service) if probe.address in urls]
 
 
 def _visited(view: View, app: str) -> list[Service]:

@@ -175,7 +175,7 @@ def _advice_on_port(view: View, task: Task, limit: timedelta) -> str:
 
 
 def advice_on_silence(name: str) -> str:
-    """Return the advice while the response check gets no answer, or only server errors."""
+    """Return the advice while the response check gets no answer, or only errors."""
     return (
         f"service {name} runs, but does not answer as it should; the check keeps trying. If its"
         f" port, its listen address or this release is wrong, {_CORRECT}"

@@ -15,8 +15,8 @@ def add_canary_arguments(parser: argparse.ArgumentParser, *, can_hold: bool = Fa
         action="store_const",
         const=CanaryOptions(skip=True),
         dest="canary",
-        help="update without first testing the new version on a share of the requests, and only"
-        " warn of server errors afterwards",
+        help="update without first testing the new version on a share of the requests, and"
+        " accept URLs that answer with errors afterwards",
     )
     if not can_hold:
         return

@@ -1,7 +1,7 @@
 """Waits until a running service responds at its URLs and published ports."""
 
 import asyncio
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from functools import partial
 from http import HTTPStatus
 from typing import NamedTuple
@@ -13,19 +13,25 @@ from shoal.common.deploy_checks.interfaces import Display, ProbedCluster
 from shoal.model.api.apps.deploys import Progress, ServiceStatus
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.formats.wording import counted
+from shoal.model.ingress.probes import NO_PAGE
 
 DEFAULT_SECONDS = 120
 _DOUBT_SECONDS = 10
 """How long a route or a certificate may take to reach the last node."""
 _QUIET_SECONDS = 3
 ERROR_SECONDS = 30
-"""How long a URL that worked may answer with server errors, as during a warm-up."""
+"""How long a URL that worked may answer with errors, as during a warm-up."""
 
 
 class Expected(NamedTuple):
-    """The URLs that worked before, and how long they may answer with server errors."""
+    """The URLs that worked before, and how long they may answer with errors.
 
-    urls: Container[str] = ()
+    Attributes:
+        served: those of `urls` that gave 2xx or 3xx. For them, 400 and 404 are errors too.
+    """
+
+    urls: frozenset[str] = frozenset()
+    served: frozenset[str] = frozenset()
     seconds: float = ERROR_SECONDS
 
 
@@ -46,8 +52,8 @@ async def await_answer(
         async with alongside(*([] if doubts else [note_slow_probes(service.name, display)])):
             probes = await cluster.probe(service)
             now = monotonic()
-        failed, errors = failed_probes(probes), server_errors(probes, expected.urls)
-        doubts = [probe for probe in probes if probe.outcome is not ProbeOutcome.ANSWERED]
+        failed, errors = failed_probes(probes), new_errors(probes, expected)
+        doubts = [p for p in probes if p.outcome is not ProbeOutcome.ANSWERED or p in errors]
         last_failure = now if failed or errors else last_failure
         last_without_errors = last_without_errors if errors else now
         is_late = now - began >= seconds or now - last_without_errors >= expected.seconds
@@ -78,20 +84,24 @@ async def note_slow_probes(name: str, display: Display) -> None:
     display.update(Progress(kind="address", name=name, state="Waiting", detail=detail))
 
 
-def server_errors(probes: Sequence[Probe], urls: Container[str]) -> list[Probe]:
-    """Return the probes of those `urls` that get only server errors.
+def new_errors(probes: Sequence[Probe], expected: Expected) -> list[Probe]:
+    """Return the probes of the URLs that worked before, and now get only errors.
 
     A program's own 503 is none: it announces maintenance.
     """
-    responses = [probe for probe in probes if probe.status and probe.address in urls]
+    responses = [probe for probe in probes if probe.status and probe.address in expected.urls]
     spared = {
         probe.address
         for probe in responses
         if probe.status == HTTPStatus.SERVICE_UNAVAILABLE
         or probe.outcome is ProbeOutcome.BAD_GATEWAY
-        or not _is_server_error(probe)
+        or not (_is_server_error(probe) or _lacks_page(probe, expected))
     }
     return [probe for probe in responses if probe.address not in spared]
+
+
+def _lacks_page(probe: Probe, expected: Expected) -> bool:
+    return probe.status in NO_PAGE and probe.address in expected.served
 
 
 def _is_server_error(probe: Probe) -> bool:

@@ -1,5 +1,6 @@
 """How managers and agents probe the old and the new version of a canary. Pure."""
 
+from http import HTTPStatus
 from typing import Literal
 
 from shoal.model.formats.json_names import SwarmJSON
@@ -10,6 +11,8 @@ PROBE_HEADER = "Shoal-Probe"
 """Marks a response to `probe_path`, to tell the app's 404 from a route that is not loaded."""
 NO_RESPONSE = 0
 """The status of a probe that timed out."""
+NO_PAGE = (HTTPStatus.BAD_REQUEST, HTTPStatus.NOT_FOUND)
+"""Errors at a URL that has served a page, as with a wrong document root or host name."""
 MAX_PROBES = 100
 """For each version, in one request to an agent."""
 
@@ -19,6 +22,11 @@ class ProbeStatuses(SwarmJSON, frozen=True, kw_only=True):
 
     old: tuple[int, ...] = ()
     new: tuple[int, ...] = ()
+
+
+def serves_page(status: int) -> bool:
+    """Whether a status is 2xx or 3xx."""
+    return HTTPStatus.OK <= status < HTTPStatus.BAD_REQUEST
 
 
 def probe_path(service_id: str, version: Version) -> str:

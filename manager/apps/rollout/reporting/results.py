@@ -51,7 +51,7 @@ def server_error_summary(view: View, rollout: AppRollout, names: Sequence[str]) 
     who = f"{first_names(names, _NAMED)} {'answers' if len(names) == 1 else 'answer'}"
     way_back = _way_back(read_history(view, rollout.app), rollout)
     return (
-        f"deployment of {rollout.app} failed: {who} with server errors, and nothing was rolled"
+        f"deployment of {rollout.app} failed: {who} with errors, and nothing was rolled"
         f" back{way_back}"
     )
 
@@ -65,15 +65,18 @@ def unanswered_summary(view: View, rollout: AppRollout) -> str:
     return Why.UNANSWERED(rollout.app, command and f"; run `{command}` to roll back").text
 
 
-def after_server_errors(view: View, rollout: AppRollout) -> str:
+def after_server_errors(view: View, rollout: AppRollout, urls: Iterable[str]) -> str:
     """Say what to consider before going back, and how to accept the errors."""
     lines = []
+    if not set(urls).isdisjoint(rollout.owed_urls.working):
+        lines.append("The errors began with an earlier change of the app.")
     if _may_have_migrated(view, rollout):
         lines.append("This release may have migrated the data, so another one may fail on it.")
     if not rollout.is_rollback:
         lines.append(
-            "If such errors are expected, as before a migration that you run afterwards, set"
-            " x-shoal-release: {judge: off}, or give the next deploy --no-canary."
+            "If such errors are expected, as for a removed page or before a migration that you"
+            " run afterwards, set x-shoal-release: {judge: off}, or give the next deploy"
+            " --no-canary."
         )
     return "\n".join(lines)
 

@@ -1,4 +1,4 @@
-"""A deploy fails if a URL that worked before keeps answering with a server error."""
+"""A deploy fails if a URL that worked before keeps answering with an error."""
 
 import asyncio
 
@@ -21,15 +21,15 @@ def site(web: str, api: str = "api", **more) -> dict:
     return project(web=routed | more, api=api) | {"volumes": {"data": {}}}
 
 
-async def serve(shop: AppCluster, seconds: float = 0.02) -> None:
-    """Let URLs answer with the status that names the image of a running task, or with 200."""
+async def serve(shop: AppCluster, seconds: float = 0.02, usual: int = 200) -> None:
+    """Let URLs answer with the status that names the image of a running task, or `usual`."""
 
     async def probe(service):
         running = [
             t for name in shop.images() if name != "shoal-ingress" for t in shop.running(name)
         ]
         images = (image_of(shop.memory.task(task).service_spec)[:3] for task in running)
-        status = max((int(image) for image in images if image.isdigit()), default=200)
+        status = max((int(image) for image in images if image.isdigit()), default=usual)
         outcome = ProbeOutcome.DOUBTFUL if status >= 500 else ProbeOutcome.ANSWERED
         if not shop.running("web"):
             outcome, status = ProbeOutcome.BAD_GATEWAY, 502
@@ -128,7 +128,7 @@ async def test_new_leader_knows_that_the_url_worked(shop) -> None:
     await asyncio.sleep(5)
     async with changing_leaders(shop, 300):
         await asyncio.sleep(100)
-    assert "server errors" in stored(shop).result.summary
+    assert "answers with errors" in stored(shop).result.summary
 
 
 @simulated
@@ -158,3 +158,77 @@ async def test_failure_after_a_new_variable_says_nothing_of_a_migration(shop) ->
     document["services"]["late"] |= {"deploy": {"replicas": 1}, "environment": {"A": "b"}}
     (failure,) = (await shop.deploy(document)).failures
     assert "may have migrated" not in failure.outcome
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "succeeds"),
+    [
+        ("web", "404", False),
+        ("302", "400", False),
+        ("web", "401", True),
+        ("web", "403", True),
+        ("404", "400", True),
+        ("401", "404", True),
+    ],
+)
+def test_400_or_404_fails_a_deploy_if_the_url_served_a_page(before, now, succeeds) -> None:
+    @simulated
+    async def run(shop) -> None:
+        await serve(shop)
+        await shop.deploy(site(before))
+        verdict = await shop.deploy(site(now))
+        assert verdict.succeeded is succeeds
+        for failure in verdict.failures:
+            assert f"https://shop.test: {now} x" in failure.message
+            assert "--no-canary" in failure.outcome
+
+    run()
+
+
+@simulated
+async def test_rollback_may_return_to_a_version_that_worked_with_404(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("404"))
+    await shop.deploy(site("web"))
+    assert (await shop.rollback()).succeeded
+
+
+@pytest.mark.parametrize("image", ["500", "404"])
+def test_failure_of_a_release_fails_each_deploy_until_it_is_accepted(image) -> None:
+    @simulated
+    async def run(shop) -> None:
+        await serve(shop)
+        await shop.deploy(site("web"))
+        for _ in range(3):
+            assert not (await shop.deploy(site(image))).succeeded
+        assert shop.versions() == {1: "deployed", 2: "failed"}
+        (failure,) = (await shop.deploy(site(image, "api:2"), services=("api",))).failures
+        assert "began with an earlier change" in failure.outcome
+        assert (await shop.deploy(site(image), canary=CanaryOptions(skip=True))).succeeded
+        assert (await shop.deploy(site(image, "api:3"))).succeeded
+
+    run()
+
+
+@simulated
+async def test_failure_outlasts_deploys_that_end_before_their_check(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    assert not (await shop.deploy(site("500", "crash"))).succeeded
+    await leave(shop, site("500", "slow"))
+    assert not (await shop.deploy(site("500"))).succeeded
+
+
+@pytest.mark.parametrize("failed", [site("500"), site("web:2", "crash")], ids=["500", "crash"])
+def test_failure_that_begins_by_itself_fails_no_later_deploy(failed) -> None:
+    @simulated
+    async def run(shop) -> None:
+        await serve(shop)
+        await shop.deploy(site("web"))
+        assert not (await shop.deploy(failed)).succeeded
+        if shop.images()["web"] == "500":
+            assert (await shop.rollback()).succeeded
+        await serve(shop, usual=500)
+        assert (await shop.deploy(site("web:3"))).succeeded
+
+    run()
