@@ -12,6 +12,7 @@ from manager.apps.intents.kinds import ChangeDomains, ChangeSettings, ChangeValu
 from manager.apps.intents.transitions import storing_settings
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.reporting.progress import Send
+from manager.apps.rollout.working_urls import urls_still_broken
 from manager.operations.operations import Operations
 from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -86,6 +87,17 @@ class SettingsRollout:
             return await rollout.run(self._reporter(send))
         for notice in rollout.notices if rollout else warning_notices(self._warnings):
             await send(DeployEvent(notice=notice))
+        is_repeated = rollout is not None and not (
+            self._is_changed or self._options.canary.skip
+        )
+        if is_repeated and (urls := await urls_still_broken(self._operations, self._app)):
+            verdict = self._verdict_without_rollout()
+            summary = (
+                f"{verdict.summary}, but an earlier change has broken {', '.join(urls)}."
+                f" Correct or undo that change: see `shoal history {self._app}`"
+            )
+            verdict = replace(verdict, succeeded=False, summary=summary)
+            return await send(DeployEvent(verdict=verdict))
         if verify is not None:
             return await verify(send, replace(self._verdict_without_rollout(), changed=False))
         return await send(DeployEvent(verdict=self._verdict_without_rollout()))

@@ -14,6 +14,7 @@ from manager.state.serving import gets_requests
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.waiting import wait_for_event
+from shoal.common.deploy_checks.answers import Expected, new_errors
 from shoal.model.api.apps.probes import Probe
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import update_rule
@@ -98,6 +99,17 @@ def _restores_deployed_version(view: View, rollout: AppRollout) -> bool:
 async def urls_working_now(operations: Operations, app: str) -> tuple[str, ...]:
     """Return the app's URLs that answer at once. This is for a command without a rollout."""
     return tuple(sorted(working_urls(await _quick_probes(operations, app))))
+
+
+async def urls_still_broken(operations: Operations, app: str) -> list[str]:
+    """Return the URLs that a rollout has broken, and that answer with errors now."""
+    view = operations.memory
+    rollout = view.keyed(AppRollout, app)
+    if rollout is None or not (owed := rollout.owed_urls).working:
+        return []
+    rounds = await run_all(_probe(operations, service) for service in _visited(view, app))
+    expected = Expected(frozenset(owed.working), frozenset(owed.served))
+    return sorted({probe.address for own in rounds for probe in new_errors(own, expected)})
 
 
 async def _quick_probes(operations: Operations, app: str) -> list[Probe]:

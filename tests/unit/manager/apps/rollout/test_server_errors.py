@@ -8,6 +8,7 @@ from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.defaults import image_of
 from shoal.model.ingress.routes import urls_of
+from tests.integration.compose.settings_app import SettingsApp
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import await_no_certificates, turn_on_ingress
 from tests.unit.manager.apps.lifecycle.test_first_starts import timed
@@ -232,3 +233,17 @@ def test_failure_that_begins_by_itself_fails_no_later_deploy(failed) -> None:
         assert (await shop.deploy(site("web:3"))).succeeded
 
     run()
+
+
+@simulated
+async def test_variable_that_broke_the_site_fails_again_when_it_is_set_again(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    app = SettingsApp(shop)
+    command = shop.start(app.set("web", MODE="wrong"))
+    await asyncio.sleep(2)
+    await serve(shop, usual=500)
+    assert not (await command).succeeded
+    assert not (await app.set("web", MODE="wrong")).succeeded
+    await serve(shop)
+    assert (await app.set("web", MODE="wrong")).succeeded
