@@ -21,6 +21,7 @@ from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.history.releases import is_of_settings
 from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import Action
+from manager.apps.rollout.canary.gaps import backends_in_gap, services_in_gap
 from manager.apps.rollout.first_starts import SlowOutput, not_ready, overdue_failures
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.reporting.check_events import send_check
@@ -35,7 +36,12 @@ from manager.apps.rollout.reporting.results import stopped
 from manager.apps.rollout.reporting.wording import progress_of
 from manager.apps.verdict.policy import FOLLOW
 from manager.apps.verdict.verdict import ServiceVerdict, Waiting
-from manager.apps.verdict.waits import QUIET, advice_on_silence, wait_for_stop
+from manager.apps.verdict.waits import (
+    QUIET,
+    advice_on_silence,
+    wait_for_silent_node,
+    wait_for_stop,
+)
 from manager.apps.verdict.watcher import Watcher
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.apps.volumes.conversion_notices import left_out_notices
@@ -60,6 +66,7 @@ from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.errors import Unavailable
+from shoal.model.formats.wording import first_names
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import (
@@ -73,6 +80,7 @@ from shoal.model.rollouts import (
 
 STORE_SECONDS = 60.0
 """How long a client waits for an unavailable store."""
+_NAMED = 3
 _SEED_STATE_SECONDS = 5.0
 _NO_STORE = (
     "waiting for this manager to reach a quorum of managers, without which it sees no progress;"
@@ -366,14 +374,27 @@ class Follower:
         canary, read = self._memory.keyed(Canary, service.id), self._operations.read_traffic
         if canary is None:
             return ""
-        is_starting = canary.phase is CanaryPhase.STARTING
-        if is_starting and isinstance(look, Waiting) and look.is_explained:
-            return f"{progress_detail(canary)}: {look.detail}"
         if canary.result is not None:
             return canary.result.message
+        if wait := self._canary_wait(canary, look):
+            return wait
         if canary.mode is not CanaryMode.AUTOMATIC:
             return progress_detail(canary)
         return progress_detail(canary, read(watched_of(canary, service.spec.name)))
+
+    def _canary_wait(self, canary: Canary, look: ServiceVerdict | None) -> str:
+        """Return the progress of a canary that cannot be judged now, with the reason."""
+        view, detail = self._memory, progress_detail(canary)
+        if isinstance(look, Waiting) and look.is_explained:
+            return f"{detail}: {look.detail}"
+        tasks = (task for task in view.tasks_of_service(canary.candidate) if task.wanted)
+        if (wait := wait_for_silent_node(view, tasks)) is not None:
+            self._watcher.advise(wait.advice)
+            return f"{detail}: {wait.reason}"
+        is_paused = canary.phase is CanaryPhase.SERVING and not canary.share
+        down = (services_in_gap if is_paused else backends_in_gap)(view, canary)
+        keys = [step.key for name, step in self._steps().items() if name in down]
+        return f"waiting for {first_names(keys, _NAMED)} to be available again" if keys else ""
 
     def _verdict(self, result: RolloutResult) -> Verdict:
         seen, view = self._seen, self._memory

@@ -80,14 +80,19 @@ def wait_for_start(view: View, task: Task, limit: timedelta) -> Wait:
 def wait_for_stop(view: View, tasks: Iterable[Task]) -> Wait:
     """Explain tasks that have not stopped yet; one on a silent node comes first."""
     left = [task for task in tasks if not (task.ended or unreachable(view, task))]
-    for task in left:
-        if (node := _silent_node(view, task)) is not None:
-            return _wait_for_node(view, node)
+    if (wait := wait_for_silent_node(view, left)) is not None:
+        return wait
     for task in left:
         if task.node_id is not None and (node := view.node(task.node_id)) is not None:
             seconds = stop_time(view, task.service_spec).total_seconds()
             return Wait(f"waiting up to {seconds:.0f} s for a task on {node.name} to stop")
     return Wait()
+
+
+def wait_for_silent_node(view: View, tasks: Iterable[Task]) -> Wait | None:
+    """Explain the first of these tasks whose node does not respond."""
+    nodes = filter(None, (_silent_node(view, task) for task in tasks))
+    return next((_wait_for_node(view, node) for node in nodes), None)
 
 
 def _wait_for_run(view: View, task: Task) -> Wait | None:

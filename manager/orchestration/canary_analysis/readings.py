@@ -7,11 +7,24 @@ from shoal.model.traffic import Sides
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProbeRound:
-    """The result of `sent` GETs to each side. If no probe could be sent, `sent` is 0."""
+    """The result of `sent` GETs to each side. If no probe could be sent, `sent` is 0.
+
+    Attributes:
+        no_page: 400 or 404, if the new version has failed with it where the old one has a page.
+    """
 
     sent: int = 0
     old_failed: int = 0
     new_failed: int = 0
+    no_page: int = 0
+
+    @property
+    def both_fail(self) -> bool:
+        return self.new_failed == self.old_failed == self.sent > 0
+
+    @property
+    def only_old_answers(self) -> bool:
+        return self.old_failed < self.new_failed == self.sent
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -13,6 +13,7 @@ from manager.orchestration.canary_analysis.wording import (
     finding_text,
     probes_text,
     requests_text,
+    with_missing_page,
     with_silent_nodes,
 )
 from shoal.model.canary.records import (
@@ -34,6 +35,8 @@ _WARM_UP_REQUESTS = 5
 _CACHE_WARM_UP = 10.0
 _PROBES = (10, 50)
 _PROBE_WAIT = 20.0
+_PROBE_INTERVAL = 5.0
+"""Between further rounds of probes, while the new version answers none."""
 _QUIET = 4.0
 _FEWEST_REQUESTS = 12
 _COUNTER_WAIT = 6.0
@@ -67,7 +70,7 @@ class Notes:
         periods: for each harm, where its counting begins; missing during its warm-up.
         pauses: when each recent pause ended.
         suspected: for each harm that stopped during a pause, when that pause ended.
-        rounds: of probes, that were asked for.
+        rounds: of probes, that were asked for; `probed_at` is when the last one was.
     """
 
     began: float | None = None
@@ -83,6 +86,7 @@ class Notes:
     pauses: tuple[float, ...] = ()
     suspected: dict[Harm, float] = field(default_factory=dict)
     rounds: int = 0
+    probed_at: float = 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -135,9 +139,11 @@ class _Hearing:
         self._now = Mark(reading.at, reading.sides)
         self._old, self._new = reading.sides.old.total, reading.sides.new.total
         self._is_faultless = not self._new.failed and not reading.sides.again.total.requests
+        self._rounds = [probes for probes in reading.probes if probes.sent]
         self._generation = canary.generation
         self._probe = 0
         self._is_serving = canary.phase is CanaryPhase.SERVING
+        self._is_automatic = self._is_serving and canary.mode is CanaryMode.AUTOMATIC
 
     def rule(self) -> Ruling:
         if self._reading.has_counters:
@@ -151,8 +157,7 @@ class _Hearing:
             if finding.is_convincing and self._is_verdict(finding):
                 return self._ruling(Outcome.ROLL_BACK, finding_text(finding))
         self._begin_pause(findings)
-        is_automatic = self._is_serving and self._canary.mode is CanaryMode.AUTOMATIC
-        if is_automatic and (ending := self._ending(findings)):
+        if self._is_automatic and (ending := self._ending(findings)):
             return self._ruling(*ending)
         if pause := self._notes.pause:
             return self._ruling(
@@ -244,16 +249,37 @@ class _Hearing:
     def _ask_for_probes(self) -> None:
         """Probe at the start, and more often after the warm-up if one failed."""
         rounds, asked = self._reading.probes, self._notes.rounds
-        if not self._is_serving or asked != len(rounds) or asked == len(_PROBES):
+        if not self._is_serving or asked != len(rounds):
             return
-        if not rounds or (rounds[0].new_failed and self._elapsed > _WARM_UP + 0.5):
+        if asked >= len(_PROBES):
+            is_due = self._now.at - self._notes.probed_at >= _PROBE_INTERVAL
+            self._probe = _PROBES[0] if is_due and self._awaits_answer() else 0
+        elif not rounds or (rounds[0].new_failed and self._elapsed > _WARM_UP + 0.5):
             self._probe = _PROBES[asked]
-            self._notes = replace(self._notes, rounds=asked + 1)
+        if self._probe:
+            self._notes = replace(self._notes, rounds=asked + 1, probed_at=self._now.at)
 
     def _awaits_probes(self) -> bool:
         rounds = self._reading.probes
         is_open = not rounds or (len(rounds) == 1 and rounds[0].new_failed > 0)
-        return is_open and self._elapsed < 2 * _PROBE_WAIT
+        return (is_open and self._elapsed < 2 * _PROBE_WAIT) or self._awaits_answer()
+
+    def _awaits_answer(self) -> bool:
+        """Whether the new version answers no probe, and another round may show why.
+
+        An outage of both versions gets the canary's duration to end.
+        """
+        if not (self._is_automatic and self._rounds):
+            return False
+        last = self._rounds[-1]
+        is_early = self._elapsed < self._canary.settings.seconds
+        return last.only_old_answers or (last.both_fail and is_early)
+
+    def _only_old_answers(self) -> bool:
+        """One round may fall between the recoveries of the versions, so it takes two."""
+        needed = 1 if self._elapsed >= longest(self._canary.settings) else 2
+        last = self._rounds[-needed:]
+        return len(last) == needed and all(probes.only_old_answers for probes in last)
 
     def _findings(self) -> list[Finding]:
         measures = {
@@ -268,9 +294,9 @@ class _Hearing:
             for harm, measure in measures.items()
             if harm in periods
         ]
-        # The first round only warms the new version up.
+        # The first round only warms the new version up, and the third and later ones are small.
         return findings + [
-            failure_metrics.failed_probes(probes) for probes in self._reading.probes[1:]
+            failure_metrics.failed_probes(probes) for probes in self._reading.probes[1:2]
         ]
 
     def _is_verdict(self, finding: Finding) -> bool:
@@ -311,6 +337,10 @@ class _Hearing:
         notes, settings = self._notes, self._canary.settings
         if broken := self._broken_old_version():
             return broken
+        if self._only_old_answers():
+            return Outcome.ROLL_BACK, finding_text(
+                failure_metrics.failed_probes(self._rounds[-1])
+            )
         doubts = [finding for finding in findings if self._is_doubt(finding)]
         doubts += self._failed_warm_up()
         is_second_look = bool(notes.pauses) and self._now.at - notes.pauses[-1] < _SECOND_LOOK
@@ -382,6 +412,8 @@ class _Hearing:
 
     def _ruling(self, outcome: Outcome, sentence: str) -> Ruling:
         notes = self._notes
+        if outcome is Outcome.ROLL_BACK:
+            sentence = with_missing_page(sentence, self._reading.probes)
         slow_bucket = failure_metrics.first_slow_bucket(self._old)
         result = CanaryResult(
             message=with_silent_nodes(sentence, self._reading.silent_nodes),

@@ -45,5 +45,15 @@ def probes_text(rounds: tuple[ProbeRound, ...]) -> str:
     )
 
 
+def with_missing_page(sentence: str, rounds: tuple[ProbeRound, ...]) -> str:
+    """Add to the reason of a rollback how to deploy a version that is meant to lack a page."""
+    if not rounds or not (status := rounds[-1].no_page):
+        return sentence
+    return (
+        f"{sentence}; the new version answers with {status}. If that is meant, deploy with"
+        " --no-canary, or set x-shoal-release: {judge: off}"
+    )
+
+
 def with_silent_nodes(sentence: str, nodes: tuple[str, ...]) -> str:
     return f"{sentence} (no counters from {', '.join(nodes)})" if nodes else sentence

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.api_views.canaries import uncounted_nodes, watched_of
+from manager.apps.rollout.canary.gaps import backends_in_gap, services_in_gap
 from manager.apps.rollout.canary.room import is_in_the_way
 from manager.apps.rollout.canary.task_output import failed_task
 from manager.apps.services.alarm import Alarm
@@ -49,10 +50,10 @@ from shoal.model.canary.settings import Judged
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import TaskID
-from shoal.model.ingress.probes import NO_RESPONSE, ProbeStatuses
+from shoal.model.ingress.probes import NO_PAGE, NO_RESPONSE, ProbeStatuses, serves_page
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, Trouble, Watch
-from shoal.model.traffic import Traffic, Watched
+from shoal.model.traffic import Sides, Traffic, Watched
 
 _log = structlog.get_logger(__name__)
 
@@ -111,7 +112,9 @@ class _CanaryRun:
         self._first = canary
         self._watch: Watch | None = None
         self._notes = Notes()
-        self._probes: tuple[ProbeRound, ...] = ()
+        self._probes: list[ProbeRound] = []
+        self._uncounted = Sides()
+        self._has_failed_in_gap = False
 
     def _canary(self) -> Canary | None:
         canary = self._view.keyed(Canary, self._first.service_id)
@@ -189,11 +192,27 @@ class _CanaryRun:
         look, now = self._look(canary, candidate), self._tools.clock.now()
         if isinstance(look, Failed):
             await self._fail(canary, look.trouble)
-        elif isinstance(look, Working):
+        elif isinstance(look, Working) and not backends_in_gap(self._view, canary):
             share = 0 if canary.mode is CanaryMode.PREVIEW else first_share(canary.settings)
             serving = in_phase(canary, CanaryPhase.SERVING, now)
-            deadline = now + timedelta(seconds=_LEADERS * longest(canary.settings))
+            deadline = now + _LEADERS * _longest(canary)
             await self._write(replace(serving, share=share, started_at=now, deadline=deadline))
+
+    def _is_in_gap(self, canary: Canary) -> bool:
+        """If both versions fail, they may call a service that their settings do not name."""
+        if canary.phase is not CanaryPhase.SERVING or not services_in_gap(self._view, canary):
+            self._has_failed_in_gap = False
+            return False
+        self._has_failed_in_gap |= any(probes.both_fail for probes in self._probes[-1:])
+        return self._has_failed_in_gap or bool(backends_in_gap(self._view, canary))
+
+    async def _sit_out_gap(self, canary: Canary, traffic: Traffic) -> None:
+        """Send all visitors to the old version. The judge begins anew after the gap."""
+        self._notes, self._probes, self._uncounted = Notes(), [], traffic.sides
+        now, span = self._tools.clock.now(), _longest(canary)
+        if canary.share or (canary.deadline and canary.deadline < now + (_LEADERS - 1) * span):
+            deadline = now + _LEADERS * span
+            await self._write(replace(canary, share=0, deadline=deadline, updated_at=now))
 
     async def _begin_hold(self, service: Service) -> None:
         """Hold once the preview URL works; until then the old version would answer it."""
@@ -209,9 +228,12 @@ class _CanaryRun:
     async def _judge(
         self, canary: Canary, service: Service, candidate: Service, traffic: Traffic
     ) -> None:
+        if self._is_in_gap(canary):
+            await self._sit_out_gap(canary, traffic)
+            return
         running = readiness_of(self._view, candidate).running
         if not running:  # its node has failed; time without a candidate proves nothing
-            self._notes, self._probes = Notes(), ()
+            self._notes, self._probes = Notes(), []
             return
         updated = (
             task
@@ -220,8 +242,8 @@ class _CanaryRun:
         )
         reading = Reading(
             at=monotonic(),
-            sides=traffic.sides,
-            probes=self._probes,
+            sides=traffic.sides - self._uncounted,
+            probes=tuple(self._probes),
             new_tasks=frozenset(task.id for task in (*running, *updated)),
             silent_nodes=uncounted_nodes(self._view, traffic),
         )
@@ -237,16 +259,17 @@ class _CanaryRun:
             await self._write(replace(changed, updated_at=now))
         self._notes = ruling.notes
         if ruling.probe:
-            probe = partial(self._probe, service, ruling.probe)
-            self._jobs.start((canary.candidate, "probes"), probe)
+            probe = partial(self._probe, service, ruling.probe, self._probes)
+            self._jobs.start((canary.candidate, "probes", reading.at), probe)
 
-    async def _probe(self, service: Service, count: int) -> None:
+    async def _probe(self, service: Service, count: int, rounds: list[ProbeRound]) -> None:
+        """Add a round to `rounds`, which a judge that has begun anew no longer reads."""
         try:
             statuses = await self._tools.probe(service, new=count, old=count)
         except Unavailable as error:
             _log.info("canary not probed", service=service.spec.name, reason=str(error))
             statuses = ProbeStatuses()
-        self._probes += (_probe_round(statuses),)
+        rounds.append(_probe_round(statuses))
 
     async def _fail(self, canary: Canary, trouble: Trouble) -> None:
         ended = in_phase(
@@ -283,11 +306,18 @@ class _CanaryRun:
         await self._tools.operations.writer.write(decide)
 
 
+def _longest(canary: Canary) -> timedelta:
+    return timedelta(seconds=longest(canary.settings))
+
+
 def _probe_round(statuses: ProbeStatuses) -> ProbeRound:
     """Count the failures among as many probes as both versions got."""
     sent = min(len(statuses.old), len(statuses.new))
+    old, new = statuses.old[:sent], statuses.new[:sent]
+    errors = NO_PAGE if any(map(serves_page, old)) else ()
     old_failed, new_failed = (
-        sum(s == NO_RESPONSE or s >= HTTPStatus.INTERNAL_SERVER_ERROR for s in side[:sent])
-        for side in (statuses.old, statuses.new)
+        sum(s in (NO_RESPONSE, *errors) or s >= HTTPStatus.INTERNAL_SERVER_ERROR for s in side)
+        for side in (old, new)
     )
-    return ProbeRound(sent=sent, old_failed=old_failed, new_failed=new_failed)
+    no_page = next((status for status in new if status in errors), 0)
+    return ProbeRound(sent=sent, old_failed=old_failed, new_failed=new_failed, no_page=no_page)

@@ -19,7 +19,7 @@ from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
-from shoal.model.ingress.probes import ProbeStatuses
+from shoal.model.ingress.probes import ProbeStatuses, Version
 from shoal.model.logs.search import LogEntry, LogPage
 from shoal.model.objects import EngineDescription, NodeReport, Service
 from shoal.model.spec.service import ServiceSpec
@@ -49,6 +49,7 @@ class CanaryCluster:
         self.is_bad: Callable[[ServiceSpec], bool] = lambda spec: image_of(spec).startswith(
             "bad"
         )
+        self.status_of: Callable[[Version], int] = lambda _: 200
         self.writes: list[Canary] = []
         self._sides: dict[str, Sides] = {}
         self.group = group
@@ -120,7 +121,9 @@ class CanaryCluster:
         return Traffic(sides=self._sides.get(ServiceID(watched.canary), Sides()))
 
     async def _probe(self, service: Service, *, new: int, old: int) -> ProbeStatuses:
-        return ProbeStatuses(new=(200,) * new, old=(200,) * old)
+        return ProbeStatuses(
+            new=(self.status_of("new"),) * new, old=(self.status_of("old"),) * old
+        )
 
     async def _answer(
         self, node: NodeID, path: str, headers: Mapping[str, str]

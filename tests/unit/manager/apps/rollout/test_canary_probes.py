@@ -1,0 +1,117 @@
+"""What a canary's probes decide, and what it waits for."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.common.clock import monotonic
+from shoal.model.changes import Update
+from shoal.model.states import TaskState
+from tests.unit.manager.apps.app_cluster import after, project
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
+from tests.unit.manager.apps.rollout.test_canaries import is_serving
+from tests.unit.manager.apps.rollout.test_named_waits import said_within
+
+STOP_FIRST = {"deploy": {"update_config": {"order": "stop-first"}}}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "succeeds"),
+    [
+        (200, 404, False),
+        (302, 400, False),
+        (404, 404, True),
+        (401, 404, True),
+        (200, 403, True),
+    ],
+)
+def test_canary_that_lacks_the_page_of_the_old_version_is_rolled_back(old, new, succeeds):
+    @with_canaries
+    async def run(cluster: CanaryCluster) -> None:
+        await cluster.shop.deploy(project(web=web("old")))
+        cluster.status_of = {"old": old, "new": new}.get
+        verdict = await cluster.shop.deploy(project(web=web("new")))
+        assert verdict.succeeded is succeeds
+        for failure in verdict.failures:
+            assert f"answers with {new}" in failure.message
+            assert "--no-canary" in failure.message
+
+    run()
+
+
+@pytest.mark.parametrize("rate", [0, 100])
+@pytest.mark.parametrize("is_broken", [True, False])
+def test_outage_of_both_versions_is_waited_out(rate, is_broken):
+    """The healthy new version recovers a little later than the old one."""
+
+    @with_canaries
+    async def run(cluster: CanaryCluster) -> None:
+        await cluster.shop.deploy(project(web=web("old")))
+        ends = {"old": monotonic() + 15, "new": monotonic() + (999 if is_broken else 19)}
+        cluster.rate = rate
+        cluster.status_of = lambda side: 500 if monotonic() < ends[side] else 200
+        verdict = await cluster.shop.deploy(project(web=web("new")))
+        assert verdict.succeeded is not is_broken
+        assert cluster.shop.images()["web"] == ("old" if is_broken else "new")
+
+    run()
+
+
+@pytest.mark.parametrize(
+    ("is_broken", "is_late", "variables"),
+    [
+        (True, False, {"DB": "http://db"}),
+        (False, True, {"DB": "http://db"}),
+        (True, False, {}),
+    ],
+    ids=["broken", "gap-begins-later", "unnamed-backend"],
+)
+def test_canary_is_judged_after_the_gap_of_its_deploy(is_broken, is_late, variables):
+    """The gap outlasts the canary's deadline. Only a broken version fails after it."""
+
+    def app(image: str):
+        site = web(image, environment=variables, **{"x-shoal-release": {"duration": "10s"}})
+        database = after(f"db:{image}", "first") | STOP_FIRST
+        return project(web=site, db=database, first=f"first:{image}" if is_late else "first")
+
+    @with_canaries
+    async def run(cluster: CanaryCluster) -> None:
+        shop, live = cluster.shop, cluster.shop._live
+
+        async def start_slowly(task, life) -> None:
+            delays = (
+                {"shop_db": 160, "shop_first": 2} if life[-1][1] is TaskState.RUNNING else {}
+            )
+            await asyncio.sleep(delays.get(task.service_spec.name, 0))
+            await live(task, life)
+
+        await shop.deploy(app("old"))
+        shop._live = start_slowly
+        cluster.is_bad = lambda _: not shop.running("db")
+        cluster.status_of = lambda side: (
+            500 if not shop.running("db") or (is_broken and side == "new") else 200
+        )
+        verdict = await shop.deploy(app("new"))
+        assert shop.images()["web"] == ("old" if is_broken else "new")
+        assert (verdict.succeeded, verdict.canaries[0].is_judged) == (not is_broken, True)
+        details = [event.progress.detail for event in shop.events if event.progress]
+        assert "waiting for db to be available again" in details
+        has_paused = any(c.started_at and not c.share for c in cluster.writes)
+        assert has_paused is (is_late or not variables)
+
+    run()
+
+
+@with_canaries
+async def test_deploy_names_the_silent_node_of_its_canary(cluster: CanaryCluster):
+    shop = cluster.shop
+    await shop.deploy(project(web=web("old")))
+    deploy = shop.start(shop.deploy(project(web=web("new"))))
+    await cluster.until(is_serving(cluster))
+    task, *_ = shop.memory.tasks_of_service(cluster.canary().candidate)
+    node = shop.memory.node(task.node_id)
+    await shop.manager.write(Update(replace(node, lost_since=shop.manager.clock.now())))
+    said = await said_within(shop, asyncio.sleep(60), seconds=5)
+    deploy.cancel()
+    assert f"waiting for node {node.name}, which does not respond" in said
