@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from manager.apps.history.releases import History, Specs
+from manager.apps.history.releases import History, Specs, is_of_settings
 from manager.apps.history.versions import running_rollout
 from manager.orchestration.updates.journal_entries import last_outcome, working_spec
 from manager.state.view import View
@@ -15,7 +15,7 @@ from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest
 from shoal.model.apps.spec_journal import Outcome, Writer
 from shoal.model.apps.version_ledger import VersionFacts
 from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.defaults import job_schedule
+from shoal.model.defaults import is_periodic, job_schedule
 from shoal.model.spec.service import ServiceSpec
 
 _GOOD = (Outcome.WORKED, Outcome.READY, Outcome.IDLE)
@@ -56,7 +56,10 @@ def settled_state(history: History, version: AppVersion) -> VersionState:
     """Return the state of a version whose rollout gave it none."""
     if _failed_services(history, version):
         return VersionState.FAILED
-    works = all(entries[-1].outcome in _GOOD for entries in history.journals.values())
+    works = all(
+        _is_good(version, name, entries[-1].outcome)
+        for name, entries in history.journals.items()
+    )
     if works and are_same_specs(version.services, history.live):
         return VersionState.DEPLOYED
     return VersionState.UNFINISHED
@@ -98,11 +101,19 @@ def _with_working(view: View, history: History) -> History:
     return history.with_ledger(working=working, unanswered=unanswered)
 
 
+def _is_good(version: AppVersion, name: str, outcome: Outcome | None) -> bool:
+    """A scheduled run can fail for outside reasons, so it judges new values, but no release."""
+    spec = version.services.get(name)
+    is_excused = spec is not None and is_periodic(spec) and not is_of_settings(version)
+    return outcome in _GOOD or (is_excused and outcome is Outcome.FAILED)
+
+
 def _failed_services(history: History, version: AppVersion) -> tuple[str, ...]:
     return tuple(
         name
         for name, spec in version.services.items()
         if outcome_in(history, version, name) is Outcome.FAILED
+        if not _is_good(version, name, Outcome.FAILED)
         if not is_same_spec(history.working(name), spec)
     )
 
@@ -123,7 +134,9 @@ def _without_proven(history: History, version: AppVersion) -> VersionFacts:
 
     def is_proven(name: str) -> bool:
         if name in facts.awaited:
-            return has_worked(name) or outcome_in(history, version, name) in _GOOD
+            return has_worked(name) or _is_good(
+                version, name, outcome_in(history, version, name)
+            )
         is_working = release[name] == history.release_number(history.working(name))
         return is_working or _has_worked_since(history, version, name)
 

@@ -28,6 +28,18 @@ def rollback_advice(history: History) -> str:
     return f"shoal rollback {history.app} {version.number if version else 'VERSION'}"
 
 
+def skipped_versions(history: History, restored: AppVersion) -> list[AppVersion]:
+    """Return the newest version of each release between the restored and the running one."""
+    known = [history.release(restored), history.release_of(history.live)]
+    skipped = []
+    for version in reversed(history.versions):
+        is_between = restored.number < version.number < history.running_number
+        if is_between and history.release(version) not in known:
+            known.append(history.release(version))
+            skipped.append(version)
+    return skipped[::-1]
+
+
 def awaiting_data(history: History) -> int:
     """Return the version of the last rollback if that has failed or kept the data; else 0.
 

@@ -28,7 +28,7 @@ from manager.apps.plan.name_clashes import name_clash_notices
 from manager.apps.plan.network_sizes import growth_changes
 from manager.apps.plan.reruns import NeedsAdmin, Reruns
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.plan.version import VersionPlan, idle_rollback_notice
+from manager.apps.plan.version import VersionPlan, idle_rollback_notice, skip_notices
 from manager.apps.render.target import Target
 from manager.apps.services.service_specs import (
     as_one_off,
@@ -487,6 +487,8 @@ class Planner:
             services = self._view.services_of_app(history.app)
             if not any(is_stopped(self._view, service) for service in services):
                 notices += (idle_rollback_notice(self._view, history, intent),)
+        elif isinstance(intent, Rollback):
+            notices += skip_notices(state.history, intent)
         return history, notices
 
     def _plan_bind_record(self) -> None:

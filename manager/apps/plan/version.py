@@ -12,6 +12,7 @@ from manager.apps.history.rollback_choice import (
     is_after_failure,
     last_attempt,
     rollback_version,
+    skipped_versions,
     way_further_back,
 )
 from manager.apps.history.versions import current_specs, next_version, running_rollout
@@ -211,6 +212,24 @@ def _source_of(intent: Intent) -> str:
             return SCHEDULED_UPDATE if intent.is_scheduled else SHOAL_UPDATE
         case _:
             return SHOAL_DEPLOY if isinstance(intent, Deploy) else EDIT
+
+
+def skip_notices(history: History, intent: Rollback) -> tuple[str, ...]:
+    """Name the releases that a rollback without a version passes over."""
+    restored = rollback_version(history, intent.version)
+    if not intent.is_default or not (skipped := skipped_versions(history, restored)):
+        return ()
+    names = ", ".join(f"version {v.number} ({_why_skipped(v)})" for v in skipped)
+    notice = (
+        f"the rollback skips {names}, and returns to version {restored.number}. To choose"
+        f" another version, name it, as in `shoal rollback {history.app} {skipped[-1].number}`"
+    )
+    return (notice,)
+
+
+def _why_skipped(version: AppVersion) -> str:
+    is_deployed = version.state is VersionState.DEPLOYED
+    return "not all of its services have worked" if is_deployed else version.state.value
 
 
 def idle_rollback_notice(view: View, history: History, intent: Rollback) -> str:

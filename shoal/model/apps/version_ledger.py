@@ -32,8 +32,8 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
         confirmed: services that are behind no longer.
         untried: the services that needed no task when they got their spec, until it works.
         refuted: those that have failed outside a rollout, and are not in `failed_values` yet.
-        is_restored: it has failed only in cron jobs; or it is a rollback that has failed only
-            in jobs, or in services that it did not change.
+        is_restored: its values have failed only in cron jobs; or it is a rollback that has
+            failed only in jobs, or in services that it did not change.
         awaits_nodes: it has failed only because services that it did not change had no node.
     """
 

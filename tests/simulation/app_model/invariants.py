@@ -184,7 +184,8 @@ def status_history_and_ps_agree(_seen: Witness, now: Rest) -> Broken:
         if is_down and row["State"] in ("running", "scheduled", "completed", "asleep"):
             yield f"{service} crashes, but is {row['State']} in ps"
         changing = (entry for entry in current if f"'{service}: " in str(entry.get("Changes")))
-        if is_down and any(entry["State"] == "deployed" for entry in changing):
+        is_decisive = is_down and service != CRON  # a scheduled run fails no release
+        if is_decisive and any(entry["State"] == "deployed" for entry in changing):
             yield f"{service} crashes, but the version that changed it is deployed"
         if service not in JOBS and row.get("Running", 0) != len(now.running[service]):
             yield f"{service} runs {now.running[service]}, but ps has {row}"

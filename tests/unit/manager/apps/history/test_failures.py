@@ -18,6 +18,7 @@ from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.rollouts import AppRollout, VersionFailure
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, EXIT, project, simulated
+from tests.unit.manager.apps.test_stop_and_start import scale
 
 CRASH = TaskStatus(
     state=TaskState.FAILED,
@@ -76,15 +77,16 @@ async def test_silent_node_is_named_as_the_cause_of_missing_lines(cluster):
 
 
 @simulated
-async def test_cron_job_that_fails_after_its_deploy_gives_its_version_a_reason(cluster):
-    deploy = {"mode": "replicated-job", "labels": {"shoal.job.schedule": "*/5 * * * *"}}
+async def test_service_that_fails_after_its_deploy_gives_its_version_a_reason(cluster):
     cluster.start_fault = lambda _: CRASH
     async with controller(cluster, "no such table"):
-        assert (await cluster.deploy(project(tick={"image": "a", "deploy": deploy}))).succeeded
-        await asyncio.sleep(400)
+        idle = project(web={"image": "a", "deploy": {"replicas": 0}})
+        assert (await cluster.deploy(idle)).succeeded
+        await scale(cluster, web=1)
+        await asyncio.sleep(60)
         assert cluster.versions() == {1: "failed"}
         assert failures(cluster)[1].services[0].log_lines == ("no such table",)
-        cluster.start_fault, cluster.completes_jobs = lambda _: None, True
+        cluster.start_fault = lambda _: None
         await asyncio.sleep(400)
     assert cluster.versions() == {1: "deployed"}
     assert not cluster.memory.all_keyed(VersionFailure)
