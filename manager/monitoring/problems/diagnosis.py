@@ -24,6 +24,7 @@ from manager.monitoring.problems.cron_runs import blocked_cron_jobs
 from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
+from manager.monitoring.problems.down_backends import with_absent_backends
 from manager.monitoring.problems.earlier_state import earlier_state, nodes_ahead
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
@@ -163,7 +164,7 @@ def _of_service(view: View, troubles: Sequence[Trouble], facts: Facts) -> Proble
     problem, task = service_problem(view, troubles, facts), troubles[0].task
     if task is not None and has_no_time_limit(view, task):
         return with_ways_on_and_back(view, problem, task, facts)
-    return problem
+    return with_absent_backends(view, problem)
 
 
 def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:

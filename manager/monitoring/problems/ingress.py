@@ -11,6 +11,7 @@ from manager.ingress.front_proxies import forgery_risks, safe_settings
 from manager.ingress.port_conflicts import web_ports
 from manager.ingress.protection_checks import managers_without_protection, open_domains
 from manager.ingress.traefik_service import proxy_service
+from manager.monitoring.problems.down_backends import down_backends, need_of
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
@@ -216,12 +217,15 @@ def _failing_service(
     status = max(routes, key=lambda route: route.errors).status
     addresses = sorted({url for route in routes for url in _addresses(service, route)})
     make = ServiceActions(view, [service.spec])
-    actions = (edit_route(view, service.spec) if status == 502 else make.edit(), make.logs())
+    actions = [edit_route(view, service.spec) if status == 502 else make.edit(), make.logs()]
     severity = Severity.CRITICAL if errors == requests else Severity.ERROR
     cause = _CAUSES.get(status, _PROGRAM_ERROR)
     if not any(task.wanted for task in view.tasks_of_service(service.id)):
         severity, cause = Severity.WARNING, "The service is stopped, but still has this route"
-        actions = (make.edit(), make.tasks())
+        actions = [make.edit(), make.tasks()]
+    elif backends := down_backends(view, service):
+        cause = need_of(backends)
+        actions = [*(backend.action for backend in backends), make.logs()]
     return Problem(
         id=f"requests/{name}",
         kind=ProblemKind.ROUTE,
@@ -233,5 +237,5 @@ def _failing_service(
         since=min(route.since for route in routes),
         services=(name,),
         hosts=tuple(sorted({host for host, _ in reports})),
-        actions=actions,
+        actions=tuple(actions),
     )

@@ -3,17 +3,16 @@
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
+from manager.monitoring.problems.down_backends import OF_PROGRAMS
 from manager.monitoring.problems.services import Trouble
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.view import View
-from shoal.model.api.problems import ProblemKind
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 
 _NOTICED_WITHIN = timedelta(minutes=1)
 """A client can notice the loss of a node this long before the leader does."""
-_OF_PROGRAMS = (ProblemKind.CRASH_LOOP, ProblemKind.TASK_FAILED, ProblemKind.UNHEALTHY)
 
 
 def node_of_lost_dependency(
@@ -21,7 +20,7 @@ def node_of_lost_dependency(
 ) -> NodeID | None:
     """Return the node whose loss took down a service in `depends_on` before this failure."""
     app, task = app_of(trouble.standing.service.spec.labels), trouble.task
-    if not (away and app and task) or trouble.cause.kind not in _OF_PROGRAMS:
+    if not (away and app and task) or trouble.cause.kind not in OF_PROGRAMS:
         return None
     began = task.status.timestamp if trouble.is_failed_run else trouble.since
     needed = all_dependencies(stored_dependencies(view, app), trouble.name)

@@ -12,6 +12,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.migration_risk import may_have_migrated
 from manager.apps.history.releases import History, is_of_settings
 from manager.apps.history.version_backups import backups_of
+from manager.monitoring.problems.down_backends import absent_backends
 from manager.monitoring.problems.wording import sentences
 from manager.orchestration.restarts.unhealthy_members import is_member
 from manager.state.lifecycle.begun_migrations import has_no_time_limit
@@ -104,6 +105,8 @@ def _may_be_of_release(view: View, problem: Problem) -> bool:
     if task is not None and is_unhealthy(task) and is_member(view, task):
         return False
     if task is not None and parse_cause(task.status.err).kind is Why.VOLUME_HELD:
+        return False
+    if problem.id.startswith(_OF_REQUESTS) and absent_backends(view, problem):
         return False
     is_of_app = problem.id.startswith((*_OF_WHOLE_APP, *_OF_SERVICES, _OF_REQUESTS))
     return is_of_app and problem.kind not in _NOT_OF_RELEASE
