@@ -1762,9 +1762,12 @@ class IngressPort(_message.Message):
     BACKENDS_FIELD_NUMBER: _builtins.int
     LOCAL_ONLY_FIELD_NUMBER: _builtins.int
     DRAINING_FIELD_NUMBER: _builtins.int
+    IP_VERSION_FIELD_NUMBER: _builtins.int
     protocol: _builtins.str
     published: _builtins.int
     local_only: _builtins.bool
+    ip_version: _builtins.int
+    """The only IP version that the port is open on; 0 for both."""
     @_builtins.property
     def backends(self) -> _containers.RepeatedCompositeFieldContainer[Global___Backend]: ...
     @_builtins.property
@@ -1779,10 +1782,11 @@ class IngressPort(_message.Message):
         backends: _abc.Iterable[Global___Backend] | None = ...,
         local_only: _builtins.bool = ...,
         draining: _abc.Iterable[Global___Backend] | None = ...,
+        ip_version: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["backends", b"backends", "draining", b"draining", "local_only", b"local_only", "protocol", b"protocol", "published", b"published"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["backends", b"backends", "draining", b"draining", "ip_version", b"ip_version", "local_only", b"local_only", "protocol", b"protocol", "published", b"published"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -89,6 +89,7 @@ def ingress_of(ingress: IngressSet) -> tuple[desired_state.IngressPort, ...]:
             backends=converted(port.backends),
             local_only=port.local_only,
             draining=converted(port.draining),
+            ip_version=port.ip_version,
         )
         for port in ingress.ports
     )

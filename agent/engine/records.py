@@ -175,6 +175,7 @@ class Record(BaseRecord, frozen=True, kw_only=True):
         last_ports: the host ports that a task's container had, for a local restart.
         has_dockerenv: it has the layer with `/.dockerenv` and `/etc/mtab`.
         data_paths: where a task of an app has databases or uploads in its writable layer.
+        limits_ipv4_ports: a port that names the address 0.0.0.0 is not open on IPv6.
     """
 
     networking: NetworkingConfig = NetworkingConfig()
@@ -199,6 +200,8 @@ class Record(BaseRecord, frozen=True, kw_only=True):
     last_ports: tuple[PortBinding, ...] = ()
     has_dockerenv: bool = False
     data_paths: tuple[str, ...] = ()
+    # COMPAT(stored 0.7): False for a container of that release, whose clients may use IPv6.
+    limits_ipv4_ports: bool = False
 
     @property
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:

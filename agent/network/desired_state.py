@@ -39,7 +39,7 @@ class PortBinding(msgspec.Struct, frozen=True, kw_only=True):
 
     `host_port` 0 requests any free port; with `last_host_port`, the first free one of that
     range. `ANY_ADDRESS` publishes it on all addresses of the host, `ANY_ADDRESS6` on all IPv6
-    ones.
+    ones. With `only_ipv4`, `ANY_ADDRESS` leaves out the IPv6 ones.
     """
 
     protocol: Protocol = "tcp"
@@ -47,11 +47,12 @@ class PortBinding(msgspec.Struct, frozen=True, kw_only=True):
     host_port: int = 0
     last_host_port: int = 0
     host_ip: str = ANY_ADDRESS
+    only_ipv4: bool = False
 
     @property
     def families(self) -> tuple[int, ...]:
         """Return the IP versions that the port is published on: 4, 6 or both."""
-        if self.host_ip == ANY_ADDRESS:
+        if self.host_ip == ANY_ADDRESS and not self.only_ipv4:
             return (4, 6)
         return (6,) if ":" in self.host_ip else (4,)
 
@@ -277,7 +278,7 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True):
     """A service's port, published on every host; without backends it refuses connections.
 
     A host prefers its own tasks; with `local_only` it uses no others. The `draining` ones keep
-    their UDP flows, and get no new ones.
+    their UDP flows, and get no new ones. `ip_version` is the only one that it is open on, or 0.
     """
 
     protocol: Protocol = "tcp"
@@ -285,6 +286,7 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True):
     backends: tuple[Backend, ...] = ()
     local_only: bool = False
     draining: tuple[Backend, ...] = ()
+    ip_version: int = 0
 
 
 class ClusterNetworks(msgspec.Struct, frozen=True, kw_only=True):

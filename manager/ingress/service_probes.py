@@ -30,8 +30,11 @@ from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of, urls_of
+from shoal.model.ip_versions import ip_version_of
 from shoal.model.objects import Node, Service
+from shoal.model.run_options import address_ports
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
+from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
 from shoal.model.validate.macvlan_ipvlan import parent_of
 
@@ -131,12 +134,23 @@ def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
                 node.hostname, node.addr, 443 if url.startswith("https") else 80, url
             )
         if node.id in host_ports or not is_on(service.spec.labels, LOCAL_ONLY):
-            ports = (*ingress_ports(service.endpoint.ports), *host_ports.get(node.id, ()))
+            ports = _open_at(node, service, host_ports.get(node.id, ()))
             numbers = sorted({port.published_port for port in ports if port.protocol == "tcp"})
             for number in numbers[:_MAX_ADDRESSES]:
                 yield ProbeTarget(
                     node.hostname, node.addr, number, if_silent=_lost_reply(view, service, node)
                 )
+
+
+def _open_at(node: Node, service: Service, of_task: Sequence[PortConfig]) -> list[PortConfig]:
+    """Return the ports that are open on the IP version of the node's address."""
+    version = 6 if ":" in node.addr else 4
+    meshed = ingress_ports(service.endpoint.ports)
+    on_ipv4 = {port.target for port in address_ports(service.spec.labels)}
+    return [
+        *(port for port in meshed if ip_version_of(service.spec, port) in (0, version)),
+        *(port for port in of_task if version == 4 or port.target_port not in on_ipv4),
+    ]
 
 
 def _lost_reply(view: View, service: Service, node: Node) -> str:

@@ -320,6 +320,7 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     A node prefers its own tasks. `local_only`: it never forwards to another node.
     `draining`: stopping tasks that get no new UDP flows, but keep those that they have.
+    `ip_version`: the only one that it is open on; 0 for both.
     """
 
     protocol: str
@@ -327,6 +328,7 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     backends: tuple[Backend, ...] = ()
     local_only: bool = False
     draining: tuple[Backend, ...] = ()
+    ip_version: int = 0
 
 
 class ManagerAddress(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -54,6 +54,11 @@ published port 80 or 443, and follows the Compose file.
 """
 ADDED_DOMAINS = "io.shoal.added-domains"
 """Service label that Shoal sets (`DOMAIN,...`): The domains from `shoal domain add`."""
+IP_VERSIONS = "io.shoal.ip-versions"
+"""Service label that Shoal sets (`8080:80/tcp=4`): The
+[ports](docs/reference/compose-keys.md#ports) of the routing mesh that are open on only one IP
+version.
+"""
 FILE_MODES = "io.shoal.file-modes"
 """Service label that Shoal sets (`JSON`): The [owners and
 modes](docs/reference/compose-keys.md#owners-and-modes) that mounted files had in the project,

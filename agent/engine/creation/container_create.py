@@ -138,6 +138,7 @@ class ContainerCreator:
                 tmpfs=tmpfs,
                 files=tuple(files),
                 network=network_kind,
+                limits_ipv4_ports=True,
                 joined=tuple(joined),
                 attachments=tuple(attachments),
                 links=self._network_endpoints.links.resolve(host),

@@ -150,7 +150,12 @@ class ContainerStarter:
         if record.endpoint is not None:
             await self._networking.detach(container.id)
         address = self._network_endpoints.default_port_address(record)
-        ports = published_ports.port_bindings(record.config, record.host_config, address)
+        ports = published_ports.port_bindings(
+            record.config,
+            record.host_config,
+            address,
+            limits_ipv4_ports=record.limits_ipv4_ports,
+        )
         if container.awaits_restart and record.last_ports:
             ports = record.last_ports  # the cluster still knows the randomly chosen ones
         # The endpoint is recorded before the start. The next agent would disconnect a running

@@ -315,7 +315,12 @@ class NetworkEndpoints:
         record = container.record
         if record.endpoint is not None and not record.endpoint.ports:
             address = self.default_port_address(record)
-            wanted = published_ports.port_bindings(record.config, record.host_config, address)
+            wanted = published_ports.port_bindings(
+                record.config,
+                record.host_config,
+                address,
+                limits_ipv4_ports=record.limits_ipv4_ports,
+            )
             container.change(endpoint=await self._networking.publish(container.id, wanted))
 
     def default_port_address(self, record: Record) -> str:

@@ -20,13 +20,18 @@ _MAX_EXPOSED = 3 * 65535  # TCP, UDP and SCTP
 
 
 def port_bindings(
-    config: ContainerConfig, host: HostConfig, address: str = ANY_ADDRESS
+    config: ContainerConfig,
+    host: HostConfig,
+    address: str = ANY_ADDRESS,
+    *,
+    limits_ipv4_ports: bool = True,
 ) -> tuple[PortBinding, ...]:
     """Return all port bindings of a container.
 
     With `-P` each exposed port gets a free host port.
 
-    `address` is the host IP for bindings that specify none.
+    `address` is the host IP for bindings that specify none. `limits_ipv4_ports` is as in
+    `Record`.
     """
     found: list[PortBinding] = []
     for key, bindings in host.port_bindings.items():
@@ -40,6 +45,7 @@ def port_bindings(
                     host_port=first,
                     last_host_port=last,
                     host_ip=binding.host_ip or address,
+                    only_ipv4=limits_ipv4_ports and binding.host_ip == ANY_ADDRESS,
                 )
             )
     if host.publish_all_ports:
@@ -118,7 +124,7 @@ def ports_json(config: ContainerConfig, endpoint: Endpoint | None) -> list[dict[
 
 def _addresses(port: PortBinding) -> tuple[str, ...]:
     """Return the IPs to show; a wildcard binding is shown for IPv4 and IPv6."""
-    return (ANY_ADDRESS, ANY_ADDRESS6) if port.host_ip == ANY_ADDRESS else (port.host_ip,)
+    return (ANY_ADDRESS, ANY_ADDRESS6) if len(port.families) > 1 else (port.host_ip,)
 
 
 def _host_ports(text: str) -> tuple[int, int]:

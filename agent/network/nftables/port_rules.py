@@ -65,8 +65,11 @@ class IngressPortRules:
 
     def published_port(self, entry: IngressPort) -> PublishedPort:
         """Route the port to local tasks, else to other hosts' tasks, else refuse it."""
-        ipv4 = sorted(self._choose_backends(entry))
-        ipv6 = self._as_ipv6(ipv4)
+        backends = sorted(self._choose_backends(entry))
+        ipv4 = backends if entry.ip_version != 6 else []
+        ipv6 = self._as_ipv6(backends) if entry.ip_version != 4 else []
+        # only what no backend gets reaches that set, and would go to the userland proxy
+        refuses = not backends or entry.ip_version != 0
         draining = [(backend.address, backend.port) for backend in entry.draining]
         with_flows = (*ipv4, *ipv6, *draining, *self._as_ipv6(draining))
         protocol, number = entry.protocol, entry.published_port
@@ -76,7 +79,7 @@ class IngressPortRules:
             elements=(
                 *_backend_elements(protocol, number, ipv4),
                 *_backend_elements(protocol, number, ipv6),
-                *((("refused", f"{protocol} . {number}", ""),) if not ipv4 else ()),
+                *((("refused", f"{protocol} . {number}", ""),) if refuses else ()),
             ),
             picks=_pick_chains(ipv4, ipv6),
             udp_targets=frozenset(with_flows) if protocol == "udp" else None,

@@ -27,7 +27,7 @@ _FIRST_RANDOM, _LAST_RANDOM = 32768, 60999
 _STREAM = socket.SOCK_STREAM
 _BACKLOG = 128
 _DNS_PORT = 53
-_Key = tuple[str, str, int]
+_Key = tuple[str, str, int, tuple[int, ...]]
 
 
 class ReservedPorts:
@@ -91,10 +91,10 @@ class ReservedPorts:
         return f", by {port_owner(binding.host_port, kind)}{_advice(binding)}"
 
     def _is_reserved(self, binding: PortBinding) -> bool:
-        protocol, _, port = _key(binding)
         return any(
-            (protocol, port) == (other[0], other[2]) and _overlap(binding.host_ip, other[1])
-            for other in self._reserved
+            (protocol, port) == (binding.protocol, binding.host_port)
+            and _overlap(binding, address, families)
+            for protocol, address, port, families in self._reserved
         )
 
 
@@ -142,14 +142,15 @@ def _advice(binding: PortBinding) -> str:
     )
 
 
-def _overlap(one: str, other: str) -> bool:
-    if one == other or ANY_ADDRESS in (one, other):
-        return True
-    return ANY_ADDRESS6 in (one, other) and ":" in one and ":" in other
+def _overlap(binding: PortBinding, address: str, families: tuple[int, ...]) -> bool:
+    if set(families).isdisjoint(binding.families):
+        return False
+    both = {binding.host_ip, address}
+    return len(both) == 1 or not both.isdisjoint((ANY_ADDRESS, ANY_ADDRESS6))
 
 
 def _key(binding: PortBinding) -> _Key:
-    return (binding.protocol, binding.host_ip, binding.host_port)
+    return (binding.protocol, binding.host_ip, binding.host_port, binding.families)
 
 
 def _ports(binding: PortBinding) -> Iterable[int]:

@@ -53,6 +53,7 @@ from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
+from shoal.model.ip_versions import WILDCARDS, ip_version_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
@@ -207,13 +208,15 @@ def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iter
         published += [(task.node_id or host, port) for port in task.status.ports]
     for identity, port in published:
         if (node := view.node(identity)) is not None and node.addr:
-            yield _address(
-                contact_address_of(view, node), port.published_port, protocol_of(port)
-            )
+            address = contact_address_of(view, node)
+            if (version := ip_version_of(service.spec, port)) == (4 if ":" in address else 6):
+                address = WILDCARDS[version]  # it is closed at the node's usual address
+            yield _address(address, port.published_port, protocol_of(port))
     nodes = (view.node(task.node_id or host) for task in tasks.running)
     names = " and ".join(sorted({node.name for node in nodes if node is not None}))
     for binding in address_ports(service.spec.labels) if names else ():
-        if binding.published:  # only the node knows a dynamically assigned port
+        # Only the node knows a dynamically assigned port. It reports those on 0.0.0.0.
+        if binding.published and binding.address != WILDCARDS[4]:
             yield f"{_address(binding.address, binding.published, binding.protocol)} on {names}"
 
 

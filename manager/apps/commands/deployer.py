@@ -1,10 +1,11 @@
 """Makes intents of requests, and writes each intent's plan in one transaction."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import timedelta
 from functools import partial
 from itertools import filterfalse
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -14,6 +15,7 @@ from manager.apps.commands.scale import ScaleWatch
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.files.served_files import newly_served
+from manager.apps.files.stored_project import SettingsReader
 from manager.apps.history.adoption import adopted_history
 from manager.apps.history.edits_outside_files import recording_edits
 from manager.apps.history.git_deploys import check_wanted
@@ -131,7 +133,9 @@ class Deployer:
         pinner = ImagePinner(
             self._memory, self._operations.me, self._ask_agent, request, of_source
         )
-        intent = deploy_intent(self._memory, with_networking(self._memory, spec), request)
+        earlier = partial(self._stored_document, app, request)
+        spec = with_networking(self._memory, spec, earlier)
+        intent = deploy_intent(self._memory, spec, request)
         intent = of_caller(self._memory, intent, current_caller())
         checked = await self.with_volumes_checked(intent.app)
         intent = replace(
@@ -178,6 +182,14 @@ class Deployer:
 
     def _binds(self, app: str, request: DeployRequest) -> ProjectBinds:
         return ProjectBinds(self._operations, self._ask_agent, app, request)
+
+    def _stored_document(self, app: str, request: DeployRequest) -> Mapping[str, Any]:
+        """Return the app's stored Compose files as a document; empty if they cannot be read."""
+        written = app_files(self._memory, self._operations.sealer, app)
+        try:
+            return SettingsReader(written, request.variables, {}).document() if written else {}
+        except InvalidArgument:  # a client of another version may have sent them
+            return {}
 
     def _origin(self, app: str) -> ProjectOrigin | None:
         if (stored := self._memory.keyed(AppOrigin, app)) is not None:

@@ -197,7 +197,8 @@ class Editor:
         variables, applied = self._settings.variables, self._settings.applied
         with masking_errors(variables.stored, applied.values):
             files, reader = read_project(project, variables, applied, self._stored)
-        files = replace(files, app=with_networking(self._view, files.app))
+        earlier = (self._written.files if self._written else files).document
+        files = replace(files, app=with_networking(self._view, files.app, lambda: earlier))
         return _Reading(project, files, reader)
 
     def _sources(self, edited: _Reading) -> dict[str, ServiceSource]:

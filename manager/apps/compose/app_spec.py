@@ -137,6 +137,8 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
         awaits_build: its image is not built yet, so `spec` has the one that runs.
         open_database_ports: the container's ports of known databases that the Compose file
             publishes without naming an IP address, not even `0.0.0.0`.
+        ip_versions: the entries of `ports` for all addresses, each with 4 for `0.0.0.0`, 6 for
+            `[::]`, or else 0. Empty if no entry names such an address.
         links: the keys of the services in `links`.
         gateway_priorities: the `gw_priority` by network name.
     """
@@ -151,6 +153,7 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
     awaits_build: bool = False
     port_ranges: tuple[PortRange, ...] = ()
     open_database_ports: frozenset[int] = frozenset()
+    ip_versions: tuple[tuple[PortRange, int], ...] = ()
     links: tuple[str, ...] = ()
     gateway_priorities: Mapping[str, int] = msgspec.field(default_factory=dict)
 

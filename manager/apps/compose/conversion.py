@@ -141,6 +141,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
             domain_ports=converted.domain_ports,
             port_ranges=converted.port_ranges,
             open_database_ports=converted.open_database_ports,
+            ip_versions=converted.ip_versions,
             links=linked_services(service),
             gateway_priorities=gateway_priorities(document, service),
         )
@@ -156,13 +157,17 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         secrets=secrets,
         configs=tuple(configs.values()),
         external_volumes=external_volumes,
-        volume_keys={
-            document.name_of("volumes", key): key
-            for key, volume in document.root["volumes"].entries().items()
-            if not bound_device(volume)
-        },
+        volume_keys=_volume_keys(document),
         notices=findings.merged_notices(),
     )
+
+
+def _volume_keys(document: Document) -> dict[str, str]:
+    return {
+        document.name_of("volumes", key): key
+        for key, volume in document.root["volumes"].entries().items()
+        if not bound_device(volume)
+    }
 
 
 def _used_networks(

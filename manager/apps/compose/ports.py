@@ -55,7 +55,7 @@ class Ports(msgspec.Struct):
 
     Attributes:
         of_ingress: the targets of ports that the ingress takes over, by protocol and number.
-        open_database_ports: as in `AppService`.
+        open_database_ports, ip_versions: as in `AppService`.
     """
 
     public: list[PortConfig] = []
@@ -63,9 +63,14 @@ class Ports(msgspec.Struct):
     of_ingress: dict[tuple[str, int], int] = {}
     ranges: list[PortRange] = []
     open_database_ports: set[int] = set()
+    ip_versions: list[tuple[PortRange, int]] = []
 
     def __len__(self) -> int:
         return len(self.public) + len(self.of_addresses)
+
+    @property
+    def has_wildcard_address(self) -> bool:
+        return any(version for _, version in self.ip_versions)
 
 
 def ports_of(service: Element, default_address: str) -> Ports:
@@ -77,7 +82,10 @@ def ports_of(service: Element, default_address: str) -> Ports:
     has_domain = any(_domains(service).texts())
     entries: list[PortRange] = []
     for item in given.items():
-        entries += _entries(found, item, default_address, has_domain=has_domain)
+        own = _entries(found, item, default_address, has_domain=has_domain)
+        version = _ip_version(item["host_ip"].text())
+        found.ip_versions += ((one, version) for one in own if isinstance(one.port, PortConfig))
+        entries += own
         if len(entries) > MAX_PORTS:
             given.refuse(
                 f"at most {MAX_PORTS} can be published: replace ports and networks with"
@@ -155,6 +163,13 @@ def _address(given: Element, default: str) -> str:
         given.refuse(f"expected an IP address such as 127.0.0.1, not {text!r}")
         return ""
     return "" if address.is_unspecified else str(address)
+
+
+def _ip_version(address: str) -> int:
+    """Return the IP version of an entry's address; 0 if it names none."""
+    if not address:
+        return 0
+    return 6 if ":" in address else 4
 
 
 def _port_range(element: Element, text: str) -> range:

@@ -72,6 +72,7 @@ class ConvertedService(msgspec.Struct, frozen=True):
     domain_ports: frozenset[int]
     port_ranges: tuple[PortRange, ...]
     open_database_ports: frozenset[int]
+    ip_versions: tuple[tuple[PortRange, int], ...]
 
 
 def convert_service(
@@ -126,6 +127,7 @@ def convert_service(
         domain_ports(service, ports),
         tuple(ports.ranges),
         frozenset(ports.open_database_ports),
+        tuple(ports.ip_versions) if ports.has_wildcard_address else (),
     )
 
 

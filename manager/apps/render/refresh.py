@@ -236,7 +236,8 @@ class Refresher:
         if project.written is None:
             raise InvalidArgument("the cluster does not have the Compose files: deploy again")
         files, reader = read_project(project.written, project.variables, applied, peers)
-        files = replace(files, app=with_networking(self._view, files.app))
+        document = files.document
+        files = replace(files, app=with_networking(self._view, files.app, lambda: document))
         self._readings.append((key, (files, reader.interpolator.unset)))
         return self._readings[-1][1]
 

@@ -58,6 +58,7 @@ from shoal.model.defaults import (
     protocol_of,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
+from shoal.model.ip_versions import ip_version_of
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.services.resources import resource_environment
@@ -146,6 +147,7 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
             ),
             local_only=shoal_labels.is_on(service.spec.labels, shoal_labels.LOCAL_ONLY),
             draining=tuple(_draining_proxies(view, service, port)),
+            ip_version=ip_version_of(service.spec, port),
         )
 
 

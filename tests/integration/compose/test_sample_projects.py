@@ -21,7 +21,7 @@ def test_sample_project_conversion_matches_expected_text(sample: Path) -> None:
 def test_editor_shows_stored_files_without_project_directory() -> None:
     for sample in SAMPLES:
         if not sample.with_suffix(".txt").read_text().startswith("refused"):
-            app = with_networking(tables_of([]), app_of(sample))
+            app = with_networking(tables_of([]), app_of(sample), dict)
             specs = (canonical_service(service.spec) for service in app.services.values())
             services = [make_service(spec=without_bridge(spec)) for spec in specs]
             source = Editor(tables_of([]), services, "app", loaded(sample).written).source()

@@ -84,7 +84,7 @@ async def test_converted_specs_match_docker_stack_deploy(file: Path, tmp_path: P
         await create_externals(manager)
         await stack_deploy(manager, file, tmp_path)
     memory = manager.memory
-    app = with_networking(memory, app_of(file))
+    app = with_networking(memory, app_of(file), dict)
     stored = {service.spec.name: service.spec for service in memory.services()}
     for service in app.services.values():
         ours, theirs = as_stored(manager, service.spec), stored.pop(service.spec.name)

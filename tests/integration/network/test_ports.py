@@ -101,6 +101,26 @@ async def test_host_mode_ports_are_open_only_on_their_host(
             await ask(namespace(OUTSIDE), addresses["b"], 8080)
 
 
+async def test_port_of_one_ip_version_refuses_the_other(networks: Networks) -> None:
+    bindings = [
+        PortBinding(container_port=80, host_port=7070, only_ipv4=True),
+        PortBinding(container_port=80, host_port=7171, only_ipv4=True),
+        PortBinding(container_port=80, host_port=7171, host_ip="::"),
+    ]
+    one = await networks["a"].attach("one", ON_GWBRIDGE, bindings)
+    await publish(networks, *(replace(ingress(8080 + v, one), ip_version=v) for v in (4, 6)))
+    async with serving(one.netns_path, "one"), running(networks["a"]):
+        for host, port, versions in (
+            ("a", 7070, {4}),
+            ("a", 7171, {4, 6}),
+            *((host, 8080 + version, {version}) for host in "ab" for version in (4, 6)),
+        ):
+            for version, addresses in zip((4, 6), BOTH, strict=True):
+                refused = pytest.raises(ConnectionRefusedError)
+                with contextlib.nullcontext() if version in versions else refused:
+                    assert (await ask(namespace(OUTSIDE), addresses[host], port))[0] == "one"
+
+
 async def test_port_range_allocates_first_free_port(networks: Networks) -> None:
     asked = PortBinding(container_port=80, host_port=8080, last_host_port=8082)
     one = await networks["a"].attach("one", ON_GWBRIDGE, [asked])

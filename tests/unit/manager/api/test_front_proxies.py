@@ -94,6 +94,7 @@ async def test_unusable_and_forgeable_ranges_change_nothing(ingress: Ingress) ->
         "10.0.0.0/8": "ingress network 10.128.0.0/9",
         "10.128.4.1": "ingress network 10.128.0.0/9",
         mesh_prefix6(CLUSTER): "ingress network fd",
+        "192.88.99.0/24": "nodes pass on visitors' connections",
         "127.0.0.1": "node's own IP address",
         "::1": "node's own IP address",
         "0.0.0.0": "from which the proxy connects",

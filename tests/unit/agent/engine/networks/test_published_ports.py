@@ -2,6 +2,7 @@
 
 from typing import Any
 
+import msgspec
 import pytest
 
 from agent.engine.networks import published_ports
@@ -79,3 +80,18 @@ def test_exposed_ranges_are_expanded_and_protocols_lowercased() -> None:
     for wrong in ({"81-80"}, {"80-x"}, {"1-60000", "2-60000", "3-60000", "4-60000"}):
         with pytest.raises(InvalidArgument, match="invalid port specification"):
             published_ports.single_ports({key: {} for key in wrong})
+
+
+@pytest.mark.parametrize(
+    ("address", "is_new", "families"),
+    [("", True, (4, 6)), ("0.0.0.0", True, (4,)), ("0.0.0.0", False, (4, 6))],
+)
+def test_named_ipv4_wildcard_leaves_out_ipv6_in_a_new_container(
+    address: str, is_new: bool, families: tuple[int, ...]
+) -> None:
+    asked = {"PortBindings": {"80/tcp": [{"HostIp": address, "HostPort": "8080"}]}}
+    host = msgspec.convert(asked, HostConfig)
+    (binding,) = published_ports.port_bindings(
+        ContainerConfig(), host, limits_ipv4_ports=is_new
+    )
+    assert binding.families == families
