@@ -4,9 +4,9 @@ That Traefik may listen only on a private address, or ask for a login on its ent
 ingress reads the same labels, and serves them on ports 80 and 443 of every node.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
-from manager.apps.render.target import Target
+from manager.apps.compose.app_spec import AppSpec
 from manager.apps.services.service_specs import named
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
 from manager.state.view import View
@@ -22,15 +22,17 @@ from shoal.model.spec.service import ServiceSpec
 _NAMED = 5
 
 
-def own_proxy_risks(view: View, target: Target) -> Iterator[RiskyChange]:
+def own_proxy_risks(
+    view: View, app: AppSpec, removed: Collection[str]
+) -> Iterator[RiskyChange]:
     """Yield a risk for each such Traefik. `view` is the cluster before the deploy."""
-    written = {service.spec.name: service.spec for service in target.app.services.values()}
+    written = {service.spec.name: service.spec for service in app.services.values()}
     is_on = proxy_service(view) is not None
     has_domain = any(DOMAIN_LABEL in spec.labels for spec in written.values())
     if not is_on and (not has_domain or view.all_keyed(IngressSettings)):
         return
     present = {service.spec.name: service.spec for service in view.services()}
-    after = [spec for name, spec in (present | written).items() if name not in target.removed]
+    after = [spec for name, spec in (present | written).items() if name not in removed]
     proxies = [spec for spec in after if _is_own_traefik(spec)]
     served = {name for name, spec in present.items() if proxies and is_on and _has_rule(spec)}
     new = [spec for spec in after if proxies and spec.name not in served and _has_rule(spec)]

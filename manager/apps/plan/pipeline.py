@@ -324,7 +324,8 @@ class Pipeline:
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)
-        risks += (*open_database_risks(view, target.app), *own_proxy_risks(view, target))
+        risks += tuple(open_database_risks(view, target.app))
+        risks += tuple(own_proxy_risks(view, target.app, target.removed))
         if target.deploy and (ignored := target.deploy.ignored_overrides):
             is_new = not view.services_of_app(target.app.name)
             risks += tuple(override_risks(ignored, state.sources.files(), is_new_app=is_new))
