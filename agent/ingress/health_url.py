@@ -9,7 +9,7 @@ from http import HTTPStatus
 import msgspec
 
 from agent.network.link_plan import ipv6_subnet_of
-from shoal.model.assignment import Assignments
+from shoal.model.assignment import HIDDEN_CLIENTS, PROXIED_CLIENTS, Assignments
 from shoal.model.ingress.delivery import ABOVE_ALL_LABELS, HEALTH_PATH, LEAVING_ID
 from shoal.model.ingress.routes import HTTP, HTTPS, NO_SERVICE
 from shoal.model.ingress.traefik_options import NOBODY, Options
@@ -24,7 +24,7 @@ class NodeHealth(msgspec.Struct, frozen=True):
 
     Attributes:
         is_leaving: this node is drained or shutting down.
-        cluster, own: the ranges of the gateway network, and this node's part of them.
+        cluster, own: the ranges from which nodes pass connections on, and this node's part.
     """
 
     is_leaving: bool = False
@@ -40,7 +40,7 @@ def node_health(assignments: Assignments) -> NodeHealth:
     if mesh.prefix6:
         cluster.append(mesh.prefix6)
         own.append(ipv6_subnet_of(mesh.prefix6, mesh.subnet))
-    return NodeHealth(is_leaving, tuple(cluster), tuple(own))
+    return NodeHealth(is_leaving, (*cluster, *HIDDEN_CLIENTS), (*own, f"{PROXIED_CLIENTS}/32"))
 
 
 def health_routes(health: NodeHealth) -> tuple[Options, Options]:

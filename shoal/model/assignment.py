@@ -217,6 +217,8 @@ HIDDEN_CLIENTS = ("192.88.99.128/25", "64:ff9b::c058:6380/121")
 They are the unused half of the retired 6to4 relay range (RFC 7526), and its NAT64 form. Unlike
 the ranges for benchmarks, documentation and carriers, it is not on the usual private lists.
 """
+PROXIED_CLIENTS = "192.88.99.129"
+"""The one of them for the IPv6 clients that the task's own node proxies."""
 
 
 def mesh_prefix6(cluster: ClusterID) -> str:

@@ -12,11 +12,11 @@ outside clients by connecting from `PROXIED_SOURCE`.
 """
 
 from collections.abc import Iterator
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 
 from agent.network.desired_state import PROXIED_SOURCE, GatewayNetwork
 from agent.network.link_plan import gateway_of, ipv6_of, ipv6_subnet_of
-from shoal.model.assignment import HIDDEN_CLIENTS
+from shoal.model.assignment import HIDDEN_CLIENTS, PROXIED_CLIENTS
 
 MARK_SETS = {
     "marks4": "set marks4 { type ipv4_addr; }",
@@ -24,7 +24,7 @@ MARK_SETS = {
 }
 _HIDDEN4, _HIDDEN6 = map(ip_network, HIDDEN_CLIENTS)
 # `persistent` gives all clients of one forwarding node the same address
-_HIDE4 = f"snat ip to {_HIDDEN4[1]}-{_HIDDEN4[-2]} persistent"
+_HIDE4 = f"snat ip to {ip_address(PROXIED_CLIENTS) + 1}-{_HIDDEN4[-2]} persistent"
 _HIDE6 = f"snat ip6 to {_HIDDEN6[1]}-{_HIDDEN6[-2]} persistent"
 
 NO_CALLS_BACK = (f"ip daddr {_HIDDEN4} drop", f"ip6 daddr {_HIDDEN6} drop")
@@ -52,7 +52,7 @@ def source_rules(vxlan: str, ours: str, network: GatewayNetwork | None) -> Itera
             gateway, mark = ipv6_of(prefix, gateway), ipv6_of(prefix, mark)
             yield from _forwarding(vxlan, ours, "ip6", subnet, gateway, mark)
             yield f"ip6 saddr @marks6 {_HIDE6}"
-    yield f"oifname {ours} ip saddr {PROXIED_SOURCE} {_HIDE4}"
+    yield f"oifname {ours} ip saddr {PROXIED_SOURCE} snat ip to {PROXIED_CLIENTS}"
 
 
 def _forwarding(

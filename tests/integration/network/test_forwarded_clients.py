@@ -5,6 +5,7 @@ from ipaddress import ip_address
 import pytest
 
 from agent.network.desired_state import PortBinding
+from shoal.model.assignment import PROXIED_CLIENTS
 from shoal.model.ingress.front_proxies import is_within
 from tests.integration.network.lab import (
     ADDRESSES,
@@ -60,6 +61,7 @@ async def test_proxied_ipv6_client_looks_private_only_if_it_is_on_loopback(
         for port in (7070, 7171):
             _, seen = await ask(namespace(OUTSIDE), ADDRESSES6["a"], port)
             assert is_hidden(seen), seen
+            assert seen == PROXIED_CLIENTS  # the ingress's health URL tells these apart
         assert await ask(namespace("a"), "::1", 7070) == ("old", "172.29.0.1")
 
 
