@@ -3,8 +3,8 @@
 from datetime import datetime
 
 from manager.apps.history.versions import stored_versions
-from manager.apps.services.service_risks import has_data
 from manager.state.keyed_changes import delete, edit
+from manager.state.lifecycle.service_data import app_has_data
 from manager.state.view import View
 from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.versions import VersionState
@@ -27,7 +27,7 @@ def remembering_images(view: View, app: str, now: datetime) -> tuple[Change, ...
     """Return the changes for a removal that keeps the app's data. It may be repeated."""
     running = {image_of(service.spec) for service in view.services_of_app(app)}
     earlier = removed_images(view, app)
-    if not earlier and not has_data(view, app):
+    if not earlier and not app_has_data(view, app):
         return delete(view, RemovedImages, app)
     tags = {image.partition("@")[0] for image in running}
     running.update(image for image in earlier if image.partition("@")[0] not in tags)

@@ -36,7 +36,6 @@ from manager.apps.intents.transitions import next_state, specs_to_configure, sto
 from manager.apps.intents.update import check_update
 from manager.apps.networks.external_networks import check_external_networks
 from manager.apps.networks.open_databases import open_database_risks
-from manager.apps.networks.own_proxies import own_proxy_risks
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.backup_or_restore import with_data_work
 from manager.apps.plan.canary.planning import with_canaries
@@ -51,6 +50,7 @@ from manager.apps.plan.dockerenv import with_dockerenv
 from manager.apps.plan.first_starts import with_first_starts
 from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.order.planning import with_order
+from manager.apps.plan.own_proxies import own_proxy_risks
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner

@@ -11,7 +11,7 @@ from manager.apps.history.removed_images import removed_images
 from manager.apps.history.version_notes import note_of
 from manager.apps.history.versions import stored_versions
 from manager.apps.intents.kinds import Deploy, StaleTag
-from manager.apps.services.service_risks import has_data
+from manager.state.lifecycle.service_data import app_has_data
 from manager.state.view import View
 from shoal.model.apps.updates import update_command
 from shoal.model.apps.versions import VersionState
@@ -24,7 +24,7 @@ _NAMED = 5
 
 def keeps_images(view: View, app: str) -> bool:
     """Whether an app has data, or has left some. Any of its services can change that data."""
-    return bool(app) and (has_data(view, app) or bool(removed_images(view, app)))
+    return bool(app) and (app_has_data(view, app) or bool(removed_images(view, app)))
 
 
 def moved_tag_warnings(app: str, tags: Iterable[StaleTag]) -> Iterator[str]:

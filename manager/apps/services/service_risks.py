@@ -18,18 +18,12 @@ from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_global, is_job, mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.data_mounts import data_mounts
 
 
 def adopted_paths(view: View, service: Service) -> list[str]:
     """Return the container paths of the anonymous volumes that the service keeps."""
     record = adopted_volumes(view, service)
     return sorted(record.names) if record is not None else []
-
-
-def has_data(view: View, app: str) -> bool:
-    """Whether any of an app's services has data."""
-    return any(data_mounts(s.spec, adopted_paths(view, s)) for s in view.services_of_app(app))
 
 
 def service_risks(view: View, service: Service, spec: ServiceSpec) -> list[RiskyChange]:
