@@ -9,7 +9,7 @@ import asyncio
 import os
 import posixpath
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -33,6 +33,7 @@ _PROGRAM = Path(__file__).with_name("copy_program.py")
 _CHUNK = 1 << 18
 _MAX_LISTED = 5000
 _KILL_SECONDS = 0.5
+_CLEANUP_SECONDS = 2.0
 
 
 class Stat(msgspec.Struct, frozen=True):
@@ -178,7 +179,8 @@ class ContainerFiles:
             no_overwrite: refuse to replace a directory with a file, or vice versa.
             as_container_user: files are owned by the container's user, not by the owner in the
                 archive.
-            in_place: keep the owners of existing files, and write into mounted ones.
+            in_place: keep the owners of existing files, replace each only when the new one is
+                complete, and write into mounted ones.
             shown_name: the container name or id that the user gave.
         """
         request: dict[str, Any] = {"do": "unpack", "path": _absolute(path), "owner": None}
@@ -198,6 +200,9 @@ class ContainerFiles:
                     feeding.cancel()
             except* Unavailable as hung:
                 raise hung.exceptions[0] from None
+            finally:
+                if in_place and child.returncode is None:
+                    await uninterrupted(_let_clean_up(child))
             _parse_outcome(stderr)
 
     async def changes(self, container: Container) -> list[tuple[int, str]]:
@@ -395,6 +400,15 @@ async def _feed_and_wait(
     await _feed(child, archive, remote)
     async with mount_deadline(remote):
         await child.wait()
+
+
+async def _let_clean_up(child: asyncio.subprocess.Process) -> None:
+    """End an interrupted copy's input, so that the program deletes its incomplete file."""
+    assert child.stdin is not None  # noqa: S101 - it was asked for
+    child.stdin.close()
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_CLEANUP_SECONDS):
+            await child.wait()
 
 
 async def _feed(

@@ -362,11 +362,33 @@ def _extract(
         in_place.fit(member)
     elif request.get("owner") is not None:
         member.uid, member.gid = request["owner"]
-    if name != ".":
-        _remove_replaced(name, member, keep_directories=request["no_overwrite"])
-    archive.extract(member, ".", numeric_owner=True)
+    if in_place is not None and member.isreg() and not _is_directory(name):
+        _replace_file(archive, member)
+    else:
+        if name != ".":
+            _remove_replaced(name, member, keep_directories=request["no_overwrite"])
+        archive.extract(member, ".", numeric_owner=True)
     if member.isreg() or member.isdir():
         _set_attributes(member)
+
+
+def _is_directory(name: str) -> bool:
+    return os.path.isdir(name) and not os.path.islink(name)
+
+
+def _replace_file(archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+    """Give a file its name only once it is complete."""
+    name = member.name
+    member.name = posixpath.join(posixpath.dirname(name), f".shoal-cp-{os.urandom(8).hex()}")
+    try:
+        archive.extract(member, ".", numeric_owner=True)
+        os.rename(member.name, name)
+    except BaseException:
+        with contextlib.suppress(FileNotFoundError):
+            os.unlink(member.name)
+        raise
+    finally:
+        member.name = name
 
 
 def _set_attributes(member: tarfile.TarInfo) -> None:

@@ -169,3 +169,20 @@ def test_mounted_file_that_is_the_source_of_the_copy_stays(tmp_path):
         archive.close()
         assert finish(process)[1] == {}
     assert (source.read_text() == text, source.stat().st_mtime_ns) == (True, before)
+
+
+def test_interrupted_copy_leaves_the_old_file_and_no_other(tmp_path):
+    write_files(tmp_path, {"data/rows": "the old text"})
+    process = start(tmp_path, do="unpack", path="/data", no_overwrite=True, in_place=True)
+    _, outcome = finish(process, archive_of({"new": "whole", "rows": "n" * 400_000})[:300_000])
+    assert "not a valid tar file" in outcome["message"]
+    found = {file.name: file.read_text()[:20] for file in (tmp_path / "data").iterdir()}
+    assert found == {"new": "whole", "rows": "the old text"}
+
+
+def test_file_replaces_a_directory_only_if_the_request_allows_it(tmp_path):
+    write_files(tmp_path, {"data/name/inner": ""})
+    assert "cannot overwrite directory" in unpack(tmp_path, {"name": "text"}, path="/data")
+    assert os.listdir(tmp_path / "data") == ["name"]
+    assert not unpack(tmp_path, {"name": "text"}, path="/data", no_overwrite=False)
+    assert (tmp_path / "data/name").read_text() == "text"
