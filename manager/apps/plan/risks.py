@@ -10,6 +10,7 @@ from manager.apps.history.versions import running_rollout, stored_versions
 from manager.apps.intents.kinds import Deploy, Restore, Scale
 from manager.apps.plan.databases.second_writers import second_writer_risks
 from manager.apps.plan.placement.left_data import constraint_risks, orphan_risks
+from manager.apps.plan.placement.unpinned_data import unpinning_risks
 from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
@@ -51,7 +52,7 @@ def deploy_risks(
         risks += orphan_risks(view, deploy.orphans, steps)
     risks += second_writer_risks(view, target.app.name, steps)
     if target.intent.swap is None and not isinstance(target.intent, Restore):
-        risks += constraint_risks(view, changing)
+        risks += (*constraint_risks(view, changing), *unpinning_risks(view, changing))
     for step in changing:
         risks += _undone_edits(view, target, step)
         old = step.before and _without_volumes(step.before, released)

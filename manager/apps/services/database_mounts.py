@@ -2,7 +2,7 @@
 
 import posixpath
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from manager.apps.services.password_table import (
     OF_MARIADB,
@@ -49,11 +49,16 @@ def image_name(spec: ServiceSpec) -> str:
     return container_of(spec).image.partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
-def database_mounts(spec: ServiceSpec) -> dict[str, Storage]:
+def may_be_cache(spec: ServiceSpec) -> bool:
+    """Whether the image is that of a database which often holds only a cache."""
+    return bool(_IMAGES_WITH_DATA.fullmatch(image_name(spec)))
+
+
+def database_mounts(spec: ServiceSpec, adopted: Iterable[str] = ()) -> dict[str, Storage]:
     """Return those of `data_mounts` at which a known database has its files."""
     return {
         path: storage
-        for path, storage in data_mounts(spec).items()
+        for path, storage in data_mounts(spec, adopted).items()
         if any(accounts_at(spec, (path,)))
         or any(is_within(path, top) for top in _OTHER_DIRECTORIES)
         or (path == "/data" and _IMAGES_WITH_DATA.fullmatch(image_name(spec)))
