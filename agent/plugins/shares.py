@@ -47,11 +47,16 @@ _DISCONNECTED = (errno.ENOTCONN, errno.ESTALE, errno.EHOSTDOWN)
 
 
 class BoundPath(msgspec.Struct, frozen=True):
-    """A path of the host that a container mounts, with or without the mounts below it."""
+    """A path of the host that a container mounts, with or without the mounts below it.
+
+    Attributes:
+        had_data: the directory itself is awaited, instead of being created empty.
+    """
 
     path: str
     propagation: str = ""
     is_recursive: bool = False
+    had_data: bool = False
 
 
 class ShareNotMounted(Unavailable):
@@ -63,6 +68,18 @@ class ShareNotMounted(Unavailable):
         self.share = share
         why = Why.WAITS_FOR_DISK if share.is_disk else Why.WAITS_FOR_SHARE
         self.delay = why(str(share.point), cause).text
+
+
+class DirectoryGone(ShareNotMounted):
+    """A directory that has had data is missing, although no share or disk is."""
+
+    def __init__(self, bound: BoundPath) -> None:
+        cause = (
+            "has had data and is gone from its node. Put the data or a backup of it at that"
+            f" path. To start without the data, run on that node: mkdir -p {quote(bound.path)}"
+        )
+        super().__init__(bound, Share(Path(bound.path), ""), cause)
+        self.delay = Why.WAITS_FOR_DIRECTORY(bound.path, cause).text
 
 
 class _Finding(msgspec.Struct, frozen=True):
@@ -123,7 +140,8 @@ class Shares:
         """Have automounts mount the shares of these paths.
 
         Raises:
-            ShareNotMounted: a share or disk is missing, or a share is disconnected.
+            ShareNotMounted: a share, disk or awaited directory is missing, or a share is
+                disconnected.
             Unavailable: an automount hangs.
         """
         if self._damage:
@@ -142,6 +160,9 @@ class Shares:
                 raise ShareNotMounted(bound, Share(found.real, ""), cause)
             for point in found.automounts:
                 await self._trigger(bound, point)
+            is_local = bound.had_data and found.holder is None
+            if is_local and not await run_in_dedicated_thread(found.real.exists):
+                raise DirectoryGone(bound)
 
     async def _may_be_share(self, found: _Finding) -> bool:
         if found.holder is not None or not self._can_be_share(found.real):

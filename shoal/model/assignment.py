@@ -114,6 +114,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         local_restarts: only for the ingress, and for the tasks of `shoal deploy`.
         dockerenv: a value of `shoal.model.services.dockerenv.Default`.
         files_from: only until the task runs.
+        awaited_paths: the bind sources that have had data. The task waits while one is missing.
     """
 
     id: TaskID
@@ -143,6 +144,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     local_restarts: LocalRestarts | None = None
     dockerenv: str = ""
     files_from: FileSource | None = None
+    awaited_paths: tuple[str, ...] = ()
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -54,6 +54,7 @@ class Why(Enum):
     OTHER_PORT = "waiting for port {subject}: the program listens on other ports {detail}"
     OTHER_ADDRESS = "waiting for port {subject}: the ingress cannot reach the program, {detail}"
     NO_SIDECAR_YET = "waiting for its new sidecar {subject} to be ready {detail}"
+    WAITS_FOR_DIRECTORY = "waits for directory {subject}, which {detail}"
     WAITS_FOR_DISK = "waits for disk {subject}, which {detail}"
     WAITS_FOR_SHARE = "waits for share {subject}, which {detail}"
     # A task's message, from its agent.

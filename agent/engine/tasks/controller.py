@@ -140,6 +140,7 @@ class EngineController:
         await self._task_images.fetch(container_of(self._task))
         await task_volumes.wait_for_replicated(self._engine, self._task)
         await self._seeds.fetch()
+        await task_volumes.wait_for_directories(self._engine, self._task)
         await task_volumes.when_shares_are_mounted(self._engine, partial(self.create, files))
         if (container := self.find_container()) is not None:
             await self._seeds.prepare(container)

@@ -2,12 +2,13 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from shlex import quote
 
 from agent.engine.anonymous_volume_watch import anonymous_mounts
 from agent.engine.container import Container
 from agent.engine.engine import Engine
-from agent.plugins.shares import ShareNotMounted
+from agent.plugins.shares import BoundPath, ShareNotMounted
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task_delays import delayed_by, report_delay
 from shoal.model.apps.versions import app_of
@@ -75,6 +76,12 @@ async def when_shares_are_mounted(
             report_delay("")
         else:
             return
+
+
+async def wait_for_directories(engine: Engine, task: AssignedTask) -> None:
+    """Wait until the host has the directories in which the task's app has had data."""
+    if paths := [BoundPath(path, had_data=True) for path in task.awaited_paths]:
+        await when_shares_are_mounted(engine, partial(engine.plugins.shares.check, paths))
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:

@@ -42,7 +42,7 @@ _RESERVATIONS = {
 _LEAST_MIB = 6
 """The smallest memory reservation that a spec accepts, in MiB."""
 
-_LACKS_MOUNT = (Why.WAITS_FOR_DISK, Why.WAITS_FOR_SHARE)
+_LACKS_MOUNT = (Why.WAITS_FOR_DIRECTORY, Why.WAITS_FOR_DISK, Why.WAITS_FOR_SHARE)
 """No edit of the service helps, and the task's message has the remedy."""
 
 

@@ -49,6 +49,12 @@ _EXIT_CODES = {
     139: "That is a segmentation fault",
 }
 
+_AWAITED = {
+    Why.WAITS_FOR_DIRECTORY: "directory",
+    Why.WAITS_FOR_DISK: "disk",
+    Why.WAITS_FOR_SHARE: "share",
+}
+
 
 class Cause(Struct, frozen=True):
     """A diagnosed cause.
@@ -75,8 +81,7 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
     if (not error or may_be_starting) and not task.ended:
         return None
-    if stored.kind in (Why.WAITS_FOR_SHARE, Why.WAITS_FOR_DISK):
-        noun = "disk" if stored.kind is Why.WAITS_FOR_DISK else "share"
+    if noun := _AWAITED.get(stored.kind):
         summary = f"it waits for {noun} {stored.subject}"
         return Cause(ProblemKind.CANNOT_START, summary, sentences(f"A task {error}"))
     if _is_disk_full(task, output):

@@ -32,6 +32,8 @@ class PathRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
             fallback for `nodes`, and never create the path.
         create: a missing directory is created on `nodes`; with `PER_NODE` on any node.
         must_exist: the project has `create_host_path: false`.
+        renewed_at: when a deploy last let a pinned directory be created anew. Otherwise it is
+            not created once a task has written to it.
     """
 
     path: str
@@ -40,6 +42,7 @@ class PathRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
     lacking: tuple[NodeID, ...] = ()
     create: bool = False
     must_exist: bool = False
+    renewed_at: datetime | None = None
 
 
 class NodeGroup(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

@@ -1,6 +1,7 @@
 """Finds the services that would start empty, although their data exists. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -127,6 +128,14 @@ def _path_risk(view: View, need: PathNeed, rule: PathRule) -> Iterator[RiskyChan
             " data, first put it or a backup of it at that path"
         )
         yield service_risk(RiskKind.VOLUME_DETACHED, spec, text)
+
+
+def with_renewal(view: View, need: PathNeed, rule: PathRule, now: datetime) -> PathRule:
+    """Let a lost directory be created again, if the deploy needs consent to that."""
+    if not need.creatable.isdisjoint(rule.nodes) and any(_path_risk(view, need, rule)):
+        return replace(rule, renewed_at=now)
+    stored = need.member.rules.get(need.path)
+    return replace(rule, renewed_at=stored.renewed_at) if stored is not None else rule
 
 
 def _earlier_pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:

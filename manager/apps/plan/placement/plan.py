@@ -15,7 +15,7 @@ from manager.apps.plan.placement.colocation_notices import (
 )
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.host_call_notices import host_call_report
-from manager.apps.plan.placement.left_data import path_risks
+from manager.apps.plan.placement.left_data import path_risks, with_renewal
 from manager.apps.plan.placement.member_notices import MemberReport
 from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
@@ -97,7 +97,7 @@ def with_placement(
         if problem := outcome.refusal:
             report(member, problem, refusals if _can_refuse(target, member) else notices)
             continue
-        rule = rules[member.name][need.path] = outcome.rule
+        rule = rules[member.name][need.path] = with_renewal(view, need, outcome.rule, now)
         is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
         differs = rule.nodes or rule.lacking or need.creatable or need.expected
         is_new &= bool(differs or is_data_path(need.path))

@@ -145,3 +145,22 @@ async def test_volumes_wait_for_their_disk_and_are_read_when_it_comes(
         boot(mounted(point))
         await disks.check(["db"])
         assert volumes.get("db").labels["app"] == "shop"
+
+
+async def test_directory_that_had_data_is_awaited_after_its_disk(
+    tmp_path: Path, boot: Boot, disk: Path
+) -> None:
+    db = BoundPath(f"{disk}/db", had_data=True)
+    boot(mounted(disk))
+    async with make_shares(tmp_path) as shares:
+        await shares.remember([db.path])
+        boot()
+        with pytest.raises(ShareNotMounted, match=f"disk {disk} is not mounted"):
+            await shares.check([db])
+        boot(mounted(disk))
+        await shares.check([BoundPath(db.path)])
+        with pytest.raises(ShareNotMounted, match=f"mkdir -p {disk}/db$") as raised:
+            await shares.check([db])
+        assert raised.value.delay.startswith(f"waits for directory {disk}/db, which has had")
+        (disk / "db").mkdir()
+        await shares.check([db])

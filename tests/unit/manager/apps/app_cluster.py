@@ -292,9 +292,15 @@ class AppCluster:
                     tries = len(self.memory.tasks_of_service(task.service_id))
                     name = "crash" if tries < 3 else "once"
                 life = _LIVES.get(name, ((1, TaskState.RUNNING),))
-                if not self.node_files.provide(task):
-                    life = ((0, TaskState.REJECTED),)
-                self._agents.create_task(self._live(task, life))
+                self._start(task, life)
+
+    def _start(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
+        if self.node_files.awaits(task):
+            self._agents.create_task(self._live_with_files(task, life))
+            return
+        if not self.node_files.provide(task):
+            life = ((0, TaskState.REJECTED),)
+        self._agents.create_task(self._live(task, life))
 
     def _prepare(self, task: Task) -> None:
         if (fault := self.pull_fault(task)) is None:
@@ -302,6 +308,15 @@ class AppCluster:
         else:
             self._started.add(task.id)
             self._agents.create_task(self.report(task, fault, delay=0.1))
+
+    async def _live_with_files(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
+        for _ in range(600):  # a test ends only after its agents
+            if (present := self.memory.task(task.id)) is None or not present.wanted:
+                return
+            if not self.node_files.awaits(present):
+                await self._live(task, life)
+                return
+            await asyncio.sleep(2)
 
     async def _live(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
         for seconds, state in life:

@@ -51,6 +51,23 @@ class NodeFiles:
 
     def provide(self, task: Task) -> bool:
         """Create the sources that the dispatcher allows; return whether all exist."""
+        host = self._hostname(task.node_id)
+        if not self.addresses[host].keys() >= set(node_addresses(task.service_spec)):
+            return False
+        for mount in self._assigned(task).container.mounts:
+            path = bind_source(mount)
+            if path and path not in API_SOCKETS and host not in self.hosts_with(path):
+                if not (mount.bind_options and mount.bind_options.create_mountpoint):
+                    return False
+                self.put(path, host, kind=PathKind.EMPTY_DIRECTORY)
+        return True
+
+    def awaits(self, task: Task) -> bool:
+        """Whether the task's node lacks a directory that has had data."""
+        host = self._hostname(task.node_id)
+        return any(host not in self.hosts_with(p) for p in self._assigned(task).awaited_paths)
+
+    def _assigned(self, task: Task) -> AssignedTask:
         assigned = AssignedTask(
             id=task.id,
             service_id=task.service_id,
@@ -60,16 +77,7 @@ class NodeFiles:
             desired_state=task.desired_state,
             container=task.spec.container_spec or ContainerSpec(),
         )
-        host = self._hostname(task.node_id)
-        if not self.addresses[host].keys() >= set(node_addresses(task.service_spec)):
-            return False
-        for mount in with_host_binds(self._view, task, assigned).container.mounts:
-            path = bind_source(mount)
-            if path and path not in API_SOCKETS and host not in self.hosts_with(path):
-                if not (mount.bind_options and mount.bind_options.create_mountpoint):
-                    return False
-                self.put(path, host, kind=PathKind.EMPTY_DIRECTORY)
-        return True
+        return with_host_binds(self._view, task, assigned)
 
     def _hostname(self, identity: NodeID | None) -> str:
         node = self._view.node(identity) if identity is not None else None

@@ -105,6 +105,7 @@ RELEASED = {
     ),
     "missing plugin rclone:1": Why.NO_PLUGIN("rclone:1"),
     "missing plugin nas: it exits": Why.PLUGIN_FAILS("nas", "it exits"),
+    "waits for directory /db, which is gone": Why.WAITS_FOR_DIRECTORY("/db", "is gone"),
     "waits for disk /db, which is not mounted": Why.WAITS_FOR_DISK("/db", "is not mounted"),
     "waits for share /nas, which is not mounted": Why.WAITS_FOR_SHARE("/nas", "is not mounted"),
     "waits for volume db on w1 (node is shutting down or rebooting); it starts when the node is"
@@ -254,6 +255,7 @@ def test_value_with_separators_adds_no_refusal(cause: StoredCause) -> None:
         Why.WAITS_FOR_OWNER,
         Why.WAITS_FOR_SHARE,
         Why.WAITS_FOR_DISK,
+        Why.WAITS_FOR_DIRECTORY,
     ],
 )
 def test_values_made_of_other_causes_do_not_change_the_kinds(kind: Why) -> None:

@@ -1,16 +1,21 @@
 """A service does not start without its existing data, unless the owner consents."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
+from manager.orchestration.scheduler.app_nodes import live_tasks
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.placed_apps import app, bind, hosts, service, volume
 from tests.unit.manager.apps.plan.test_risks import database, mount
 
 
 async def refusal(shop: AppCluster, document: dict[str, Any], **options: Any) -> str:
+    await asyncio.sleep(1)  # a new leader writes by itself
     before = shop.memory.revision
     (risk,) = await shop.unconfirmed_risks(document, confirmed=(), **options)
     assert (risk.kind, shop.memory.revision) == ("volume-detached", before)
@@ -118,3 +123,46 @@ async def test_host_path_that_has_vanished_is_created_only_with_consent(shop) ->
 async def test_host_path_that_no_task_has_used_is_created_without_consent(shop) -> None:
     await shop.deploy(app(db=service(bind("/srv/db"), deploy={"replicas": 0})))
     assert not await shop.risks(app(db=service(bind("/srv/db"), deploy={"replicas": 1})))
+
+
+async def crash_without(shop: AppCluster, path: str, name: str) -> None:
+    shop.node_files.states["w1"].pop(path, None)
+    (task,) = live_tasks(shop.memory, [f"shop_{name}"])
+    await shop.report(task, TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)"))
+    await asyncio.sleep(300)
+
+
+@simulated
+async def test_restart_waits_for_a_host_path_that_has_vanished(shop) -> None:
+    reader = service(bind("/srv/db", read_only=True))
+    document = app(db=service(bind("/srv/db"), on="w1"), web=reader)
+    await shop.deploy(document)
+    for name in ("db", "web"):
+        await crash_without(shop, "/srv/db", name)
+        assert not shop.node_files.hosts_with("/srv/db")
+    await shop.deploy(app(other=service(image="other")), confirmed=())
+    await asyncio.sleep(300)
+    assert not shop.node_files.hosts_with("/srv/db")
+    shop.node_files.put("/srv/db", "w1")
+    await asyncio.sleep(60)
+    assert shop.running("db")
+
+
+@simulated
+async def test_consent_creates_a_vanished_host_path_only_once(shop) -> None:
+    await shop.deploy(app(db=service(bind("/srv/db"), on="w1")))
+    await crash_without(shop, "/srv/db", "db")
+    edited = app(db=service(bind("/srv/db"), on="w1", user="7"))
+    await refusal(shop, edited)
+    assert (await shop.deploy(edited, confirmed=("volume-detached",))).succeeded
+    await crash_without(shop, "/srv/db", "db")
+    assert not shop.node_files.hosts_with("/srv/db")
+
+
+@simulated
+async def test_restart_creates_a_temporary_or_requested_host_path_again(shop) -> None:
+    mounts = {"thumbs": bind("/tmp/thumbs"), "logs": bind("/srv/logs", create_host_path=True)}
+    await shop.deploy(app(**{name: service(at, on="w1") for name, at in mounts.items()}))
+    for name, at in mounts.items():
+        await crash_without(shop, at["source"], name)
+        assert shop.node_files.hosts_with(at["source"]) == {"w1"}
