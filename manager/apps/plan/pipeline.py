@@ -41,6 +41,7 @@ from manager.apps.plan.backup_or_restore import with_data_work
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.checkout_risks import checkout_risks
 from manager.apps.plan.container_data import with_container_data
+from manager.apps.plan.databases.external_shares import with_external_shares
 from manager.apps.plan.databases.guard import guarded
 from manager.apps.plan.databases.passwords import with_password_risks
 from manager.apps.plan.databases.survey import survey_databases
@@ -259,6 +260,7 @@ class Pipeline:
         plan = await with_upgrade_room(view, target.intent, plan, found, self._ask_agent)
         plan = guarded(view, plan, target.intent, found)
         plan = with_password_risks(view, operations.sealer, target.intent, plan)
+        plan = await with_external_shares(view, target.app.name, plan, self._ask_agent)
         return rendered._replace(target=target), plan
 
     async def _with_rollout_stages(

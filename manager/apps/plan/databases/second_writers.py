@@ -5,7 +5,7 @@ has the files of a known database, or if the two writers are copies of one servi
 """
 
 import posixpath
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.apps.plan.steps import Action, ServiceStep
@@ -31,6 +31,8 @@ from shoal.model.volumes.local_volumes import is_network_filesystem, local_volum
 from shoal.model.volumes.locations import VolumeClaim
 from shoal.model.volumes.option_changes import bound_path
 
+_Options = Mapping[str, Mapping[str, str]]
+
 
 class _Place(NamedTuple):
     """Where files are, whatever the name of the volume that mounts them."""
@@ -45,6 +47,7 @@ class _Writer(NamedTuple):
     path: str
     storage: Storage
     place: _Place
+    declared: _Place
 
     @property
     def is_database(self) -> bool:
@@ -52,9 +55,12 @@ class _Writer(NamedTuple):
 
 
 def second_writer_risks(
-    view: View, app: str, steps: Sequence[ServiceStep]
+    view: View, app: str, steps: Sequence[ServiceStep], on_nodes: _Options | None = None
 ) -> Iterator[RiskyChange]:
-    """Yield the risks that the steps add; `view` is the cluster before them."""
+    """Yield the risks that the steps add; `view` is the cluster before them.
+
+    `on_nodes` has the driver options of existing volumes that the specs do not declare.
+    """
     changing = [step for step in steps if step.action not in (Action.KEEP, Action.REMOVE)]
     if not any(data_mounts(step.spec) for step in changing):
         return
@@ -63,10 +69,10 @@ def second_writer_risks(
     removed = {step.spec.name for step in steps if step.action is Action.REMOVE}
     writers: dict[_Place, list[_Writer]] = {}
     for name in sorted(after.keys() - removed):
-        for writer in _writers(after[name]):
+        for writer in _writers(after[name], on_nodes):
             writers.setdefault(writer.place, []).append(writer)
     for step in changing:
-        for own in _writers(step.spec):
+        for own in _writers(step.spec, on_nodes):
             others = [w for w in writers[own.place] if w.spec.name != step.spec.name]
             texts = (
                 *_own_tasks(view, step, own, is_alone=not others),
@@ -75,15 +81,21 @@ def second_writer_risks(
             yield from (service_risk(RiskKind.VOLUME_SHARED, step.spec, t) for t in texts)
 
 
-def _writers(spec: ServiceSpec) -> Iterator[_Writer]:
+def _writers(spec: ServiceSpec, on_nodes: _Options | None = None) -> Iterator[_Writer]:
     mounts = {posixpath.normpath(mount.target): mount for mount in mounts_in(spec)}
     for path, storage in data_mounts(spec).items():
-        yield _Writer(spec, path, storage, _place(mounts[path], storage))
+        declared = _place(_options(mounts[path]), storage)
+        found = on_nodes.get(storage.source) if on_nodes and declared.kind == "volume" else None
+        place = _place(found, storage) if found else declared
+        yield _Writer(spec, path, storage, place, declared)
 
 
-def _place(mount: Mount, storage: Storage) -> _Place:
+def _options(mount: Mount) -> Mapping[str, str]:
     driver = mount.volume_options.driver_config if mount.volume_options else None
-    options = driver.options if driver is not None else {}
+    return driver.options if driver is not None else {}
+
+
+def _place(options: Mapping[str, str], storage: Storage) -> _Place:
     device = options.get("device", "")
     path = posixpath.normpath(posixpath.join(device, storage.subpath))
     if bound_path(options):
@@ -95,7 +107,9 @@ def _place(mount: Mount, storage: Storage) -> _Place:
 
 
 def _is_new(step: ServiceStep, own: _Writer) -> bool:
-    return step.before is None or all(w.place != own.place for w in _writers(step.before.spec))
+    return step.before is None or all(
+        w.declared != own.declared for w in _writers(step.before.spec)
+    )
 
 
 def _own_tasks(view: View, step: ServiceStep, own: _Writer, *, is_alone: bool) -> Iterator[str]:
@@ -168,6 +182,7 @@ def _is_conflict(view: View, own: _Writer, other: _Writer, *, is_outside: bool) 
         return True
     specs = own.spec, other.spec
     is_local = own.place.kind == "bind" or own.storage.source in local_volumes(own.spec)
+    is_local &= own.place.kind != "share"  # the spec of an external volume does not tell
     if is_local and not any(
         all(meets_constraints(spec, node) for spec in specs) for node in view.nodes()
     ):

@@ -119,6 +119,7 @@ class AppCluster:
         self.pulled: list[str] = []  # the names by digest of each image on a manager
         self.events: list[DeployEvent] = []
         self.databases = DatabaseNodes()
+        self.volume_options: dict[str, dict[str, str]] = {}
         self.node_files = NodeFiles(manager.memory)
         self.registry_headers: list[str] = []
         # Returns the status that a task gets instead of starting, if any.
@@ -234,6 +235,8 @@ class AppCluster:
             return 200, encode(
                 self.listening.get(path.rpartition("/")[2].partition("?")[0], [])
             )
+        if (name := path.removeprefix("/volumes/")) in self.volume_options:
+            return 200, encode({"Name": name, "Options": self.volume_options[name]})
         if path == "/version":
             return 200, encode({"GitCommit": f"shoal-{__version__}"})
         if self.pulled and path.startswith("/images/"):

@@ -3,8 +3,10 @@
 import asyncio
 from typing import Any
 
+from shoal.model.volumes.locations import VolumeReport
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.plan.test_risks import database, mount
+from tests.unit.manager.apps.volumes.test_external_volumes import report
 
 FILES = "/var/lib/mysql"
 SHARE = {"type": "nfs", "o": "addr=nas,rw", "device": ":/shop"}
@@ -116,3 +118,22 @@ async def test_apps_share_other_host_paths_and_shares_without_consent(shop) -> N
         project(db=server("/srv/db", deploy=on("m2"))),
     ):
         assert not await shop.risks(document)
+
+
+@simulated
+async def test_external_volumes_on_one_share_are_compared(shop) -> None:
+    def on_external(name: str, **more: Any) -> dict[str, Any]:
+        volume = {"external": True, "name": name}
+        return project(db=server(**more)) | {"volumes": {"data": volume}}
+
+    shop.volume_options = {"live": SHARE, "copy": SHARE, "own": SHARE | {"device": ":/test"}}
+    volumes = VolumeReport(other=tuple(shop.volume_options))
+    await report(shop, **{node.hostname: volumes for node in shop.memory.nodes()})
+    await shop.deploy(on_external("live", deploy=on("w1")), app="old")
+    for document in (on_external("copy", deploy=on("m2")), with_volume(SHARE, db=server())):
+        assert "which service old_db outside this app" in await refusal(shop, document)
+    assert not await shop.risks(on_external("own"))
+    await shop.deploy(on_external("copy"))
+    more = on_external("copy", user="7")
+    more["services"]["web"] = {"image": "web", "volumes": [mount("/srv/uploads")]}
+    assert not await shop.risks(more)
