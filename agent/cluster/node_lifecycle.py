@@ -81,6 +81,10 @@ class Nodes(Protocol):
         """Give up the floating IP, because the managers have just refused this node."""
         ...
 
+    async def keep_volumes(self) -> None:
+        """Protect the services' anonymous volumes on a host that is about to leave."""
+        ...
+
     async def stop_volumes(self) -> None:
         """Stop the replicated volumes of a host that leaves, after its tasks are gone."""
         ...
@@ -336,6 +340,7 @@ class NodeLifecycle:
         if not self._removed:
             await announce_leave(agent, current)
         await self.manager.stop()
+        await self._nodes.keep_volumes()
         await agent.leave()
         await self._nodes.stop_volumes()
         self.node.end()

@@ -1,5 +1,6 @@
 """Builds a `RunningNode` for `node_lifecycle` from this host's engine, images and network."""
 
+import asyncio
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -153,6 +154,9 @@ class RunningNodeFactory:
 
     def withdraw(self) -> None:
         self.floating.withdraw()
+
+    async def keep_volumes(self) -> None:
+        await asyncio.to_thread(self._engine.volumes.keep_adopted)
 
     async def stop_volumes(self) -> None:
         await self.replication.leave()

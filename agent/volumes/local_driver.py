@@ -43,7 +43,7 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
 from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from shoal.model.services.dockerenv import with_users
-from shoal.model.shoal_labels import OPTIONS_CHANGED
+from shoal.model.shoal_labels import KEPT_DATA, OPTIONS_CHANGED
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -183,6 +183,23 @@ class Volumes:
             if claim.service == service and claim.adopted_at
             if self.is_adoptable(claim.name) and claim.name not in self.outdated
         }
+
+    def keep_adopted(self) -> None:
+        """Label the services' anonymous volumes, before the host leaves and loses its claims.
+
+        An outdated copy would not serve the service again after the host has rejoined.
+        """
+        with self._lock:
+            for name in {claim.name for claim in self.assigned.claimed if claim.adopted_at}:
+                if not self.is_adoptable(name):
+                    continue
+                volume = self._volumes[name]
+                volume = replace(volume, labels={**volume.labels, KEPT_DATA: "true"})
+                self._volumes[name] = volume
+                try:
+                    rewrite_record(self.directory / name, volume)
+                except OSError as error:  # a host with a full disk must be able to leave
+                    _log.warning("kept volume not labelled", volume=name, reason=str(error))
 
     def __iter__(self) -> Iterator[Volume]:
         return iter(sorted(self._volumes.values(), key=lambda volume: volume.name))

@@ -13,6 +13,7 @@ from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import OutdatedVolume
 from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.model.nodes.state_records import OUTDATED, VOLUME
+from shoal.model.shoal_labels import KEPT_DATA
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
 _OPTIONS = ("type", "o", "device")
@@ -32,6 +33,11 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     def anonymous(self) -> bool:
         """Whether it was created for one container, without a name from the user."""
         return ANONYMOUS in self.labels
+
+    @property
+    def is_disposable(self) -> bool:
+        """Whether it is anonymous, and no service of a former cluster has left data in it."""
+        return self.anonymous and KEPT_DATA not in self.labels
 
     @property
     def is_host_mount(self) -> bool:

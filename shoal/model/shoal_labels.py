@@ -130,6 +130,10 @@ OPTIONS_CHANGED = "io.shoal.options-changed"
 """Volume label that Shoal sets (`true`): A deploy has [changed the volume's driver
 options](docs/reference/volumes.md#change-driver-options), so tasks mount it with their own.
 """
+KEPT_DATA = "io.shoal.kept-data"
+"""Volume label that Shoal sets (`true`): This anonymous volume had a service's data when its
+host left the cluster, so `docker volume prune` deletes it only with `--all`.
+"""
 MISPLACED = (
     "is a label of a volume: put it under volumes.NAME.labels in a Compose file, or use --mount"
     f" source=NAME,target=PATH,volume-label={COPIES}=2"

@@ -137,7 +137,7 @@ class VolumeHandlers:
         self._check_users_are_known()
         deleted, freed, users = [], 0, self._engine.volume_users()
         for volume in list(self._volumes):
-            is_disposable = volume.anonymous and volume.name not in self._volumes.outdated
+            is_disposable = volume.is_disposable and volume.name not in self._volumes.outdated
             if users[volume.name] or not (include_named or is_disposable):
                 continue
             if volume.options:  # as in Docker: a mounted volume takes no space here
