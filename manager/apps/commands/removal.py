@@ -182,7 +182,9 @@ class AppRemover:
         if self._nodes is None and not self._is_review:
             # This has its own transaction, because a full store accepts only deletions.
             await AppRecords(operations, self._clock, self._app).write(
-                lambda: remembering_images(self._memory, self._app, self._clock.now())
+                lambda: remembering_images(
+                    self._memory, operations.sealer, self._app, self._clock.now()
+                )
             )
         # This aborts a deploy in progress.
         await operations.writer.write(partial(self._history_deletion, volumes))

@@ -1,11 +1,13 @@
-"""Remembers the images that wrote the data which a removed app leaves behind. Pure."""
+"""Remembers the images and passwords of the data that a removed app leaves behind. Pure."""
 
 from datetime import datetime
 
 from manager.apps.history.versions import stored_versions
+from manager.apps.services.password_risks import stored_passwords
 from manager.state.keyed_changes import delete, edit
 from manager.state.lifecycle.service_data import app_has_data
 from manager.state.view import View
+from manager.store.encryption import Sealer
 from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.versions import VersionState
 from shoal.model.changes import Change, Delete
@@ -14,16 +16,22 @@ from shoal.model.defaults import image_of
 KEPT_APPS = 100
 
 
-def removed_images(view: View, app: str) -> tuple[str, ...]:
-    """Return the images of the removed app of this name, until a deploy has succeeded."""
+def removed_app(view: View, app: str) -> RemovedImages | None:
+    """Return the record of the removed app of this name, until a deploy has succeeded."""
     record = view.keyed(RemovedImages, app)
     versions = stored_versions(view, app)
     if record is None or any(version.state is VersionState.DEPLOYED for version in versions):
-        return ()
-    return record.images
+        return None
+    return record
 
 
-def remembering_images(view: View, app: str, now: datetime) -> tuple[Change, ...]:
+def removed_images(view: View, app: str) -> tuple[str, ...]:
+    return record.images if (record := removed_app(view, app)) else ()
+
+
+def remembering_images(
+    view: View, sealer: Sealer, app: str, now: datetime
+) -> tuple[Change, ...]:
     """Return the changes for a removal that keeps the app's data. It may be repeated."""
     running = {image_of(service.spec) for service in view.services_of_app(app)}
     earlier = removed_images(view, app)
@@ -34,7 +42,14 @@ def remembering_images(view: View, app: str, now: datetime) -> tuple[Change, ...
     others = [r for r in view.all_keyed(RemovedImages) if r.id != RemovedImages.id_for(app)]
     others.sort(key=lambda record: record.updated_at, reverse=True)
     images = tuple(sorted(running))
+    passwords = {
+        stored.key: stored.digest
+        for service in view.services_of_app(app)
+        for stored in stored_passwords(view, sealer, service.spec)
+    }
+    if record := removed_app(view, app):  # no deploy has worked with other passwords since
+        passwords |= record.passwords
     return (
-        *edit(view, RemovedImages, app, now, images=images),
+        *edit(view, RemovedImages, app, now, images=images, passwords=passwords),
         *map(Delete, others[KEPT_APPS - 1 :]),
     )

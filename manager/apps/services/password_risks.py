@@ -1,8 +1,9 @@
 """Finds changes of a password that a database reads only when it creates its data. Pure."""
 
 import posixpath
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterator, Mapping
 from shlex import quote
+from typing import NamedTuple
 
 from manager.apps.services.database_mounts import accounts_at
 from manager.apps.services.new_data import new_data, unused_data
@@ -22,6 +23,46 @@ from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 _FILE_FORMS = ("{}_FILE", "{}__FILE", "FILE__{}")
 """How images name a file with a variable's value. The official ones take the first form."""
+
+
+class StoredPassword(NamedTuple):
+    """A password that a database has in a named volume or host path, which `key` names."""
+
+    key: str
+    digest: str
+    variable: str
+    account: InitialPassword
+
+
+def stored_passwords(view: View, sealer: Sealer, spec: ServiceSpec) -> Iterator[StoredPassword]:
+    """Yield the passwords that a spec creates its databases with."""
+    for path, storage in data_mounts(spec).items():
+        for account in accounts_at(spec, (path,)):
+            variable, value = _password(view, sealer, spec, account)
+            if value and isinstance(value, bytes):
+                key = f"{storage.description}: {account.variables[0]}"
+                digest = sealer.digest(value, f"password in {key}")
+                yield StoredPassword(key, digest, variable, account)
+
+
+def removed_password_risks(
+    before: View, after: View, sealer: Sealer, spec: ServiceSpec, known: Mapping[str, str]
+) -> Iterator[RiskyChange]:
+    """Yield the risks of a new service on a removed app's data, whose digests are `known`."""
+    service = after.service_named(spec.name)
+    if service is not None and new_data(before, [service]).is_all:
+        return
+    for stored in stored_passwords(after, sealer, spec):
+        if known.get(stored.key, stored.digest) != stored.digest:
+            text = (
+                f"the password in {stored.variable} differs from that of the removed app, whose"
+                f" data was kept. {stored.account.product} keeps the old password, and refuses"
+                " clients that get the new one. Deploy with the old one, or use a new volume"
+                " or path to start empty"
+            )
+            key = short_name(spec)
+            message = password_warning(key, text)
+            yield RiskyChange(kind=RiskKind.DATABASE_PASSWORD, service=key, message=message)
 
 
 def password_risks(

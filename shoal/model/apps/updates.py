@@ -68,11 +68,16 @@ class RolledBackImages(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class RemovedImages(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The images of an app that was removed without its data, keyed by the app."""
+    """The images of an app that was removed without its data, keyed by the app.
+
+    Attributes:
+        passwords: keyed digests of its databases' passwords, by storage and account.
+    """
 
     table = "app-removed-images"
 
     images: tuple[str, ...] = ()
+    passwords: Mapping[str, str] = {}
 
 
 def update_command(app: str, services: Iterable[str]) -> str:

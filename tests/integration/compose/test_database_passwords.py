@@ -10,7 +10,9 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.apps.services import Source
 from shoal.model.api.apps.settings import SecretsChange, VariablesChange
+from shoal.model.apps.updates import RemovedImages
 from shoal.model.errors import PermissionDenied
+from shoal.model.volumes.locations import NodeVolumes
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_stored_secrets import DEPLOYER
 from tests.integration.compose.test_variable_uses import UNLIMITED
@@ -184,3 +186,32 @@ def test_deployer_cannot_test_guesses_of_a_privileged_service_s_secret(caller) -
                     await app.set("db", POSTGRES_PASSWORD=guess, no_deploy=True)
 
     with_app(test)()
+
+
+@pytest.mark.parametrize("source", ["data", "/srv/db"])
+def test_password_that_differs_from_a_removed_app_s_needs_consent(source: str) -> None:
+    def with_password(password: str, source: str = source) -> str:
+        return database(f"POSTGRES_PASSWORD: {password}").replace("'data:", f"'{source}:")
+
+    async def test(app: SettingsApp) -> None:
+        await app.deploy(with_password("hush-old"))
+        await app.cluster.remover.remove()
+        assert "hush" not in repr(app.cluster.memory.all_keyed(RemovedImages))
+        with pytest.raises(UnconfirmedRisks, match=KEEPS) as raised:
+            await app.deploy(with_password("hush-new"), confirmed=())
+        assert [risk.kind for risk in raised.value.risks] == ["database-password"]
+        assert "hush" not in str(raised.value)
+        assert (await app.deploy(with_password("hush-old"), confirmed=())).succeeded
+        await app.cluster.remover.remove()
+        await app.deploy(with_password("hush-new", "/srv/other"), confirmed=())
+
+    with_app(test)()
+
+
+@with_app
+async def test_password_of_a_removed_app_does_not_outlast_its_volume(app: SettingsApp) -> None:
+    await app.deploy(database("POSTGRES_PASSWORD: a"))
+    await app.cluster.remover.remove()
+    for node in app.cluster.memory.nodes():
+        await app.cluster.manager.create(NodeVolumes(id=NodeVolumes.id_for(node.id)))
+    assert (await app.deploy(database("POSTGRES_PASSWORD: b"), confirmed=())).succeeded

@@ -2,10 +2,15 @@
 
 from msgspec.structs import replace
 
-from manager.apps.intents.kinds import Intent, UpdateImages
+from manager.apps.history.removed_images import removed_app
+from manager.apps.intents.kinds import Intent, Restore, UpdateImages
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.password_risks import database_accounts, password_risks
+from manager.apps.services.password_risks import (
+    database_accounts,
+    password_risks,
+    removed_password_risks,
+)
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
@@ -22,7 +27,10 @@ def with_password_risks(
         step for step in plan.services if step.action not in (Action.KEEP, Action.REMOVE)
     ]
     pairs = [(old, step.spec) for step in changed for old in _predecessors(step, plan)]
-    if not (pairs := [pair for pair in pairs if any(database_accounts(view, *pair))]):
+    pairs = [pair for pair in pairs if any(database_accounts(view, *pair))]
+    removed = None if isinstance(intent, Restore) else removed_app(view, intent.app.name)
+    known = removed.passwords if removed is not None else {}
+    if not pairs and not known:
         return plan
     after = Draft(view)
     after.apply(plan.all_changes)
@@ -37,6 +45,11 @@ def with_password_risks(
         )
         for risk in password_risks(view, after, sealer, old, spec)
     ]
+    for step in changed:
+        if step.before is None:
+            risks += dict.fromkeys(
+                removed_password_risks(view, after, sealer, step.spec, known)
+            )
     if intent.is_from_git or (isinstance(intent, UpdateImages) and intent.is_scheduled):
         return replace(plan, warnings=(*plan.warnings, *(risk.message for risk in risks)))
     return replace(plan, risks=(*plan.risks, *risks))
