@@ -62,7 +62,7 @@ async def deletion_risks(
 
 
 async def removal_risks(view: View, service: Service, ask: AskAgent) -> list[RiskyChange]:
-    """Return the risks of removing one service."""
+    """Return the risks of removing one service's containers for good."""
     found = await _data_at_risk(view, {service.id: service.spec}, ask)
     lost = (_risk(service.spec, _deletion(view, service.spec, own)) for own in found.values())
     return [*stop_risks(view, [service]), *lost]

@@ -9,6 +9,8 @@ from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
 
+# Only the anonymous volumes of several replicas are lost at a restart too.
+REPLICAS = COMPOSE.replace("deploy:", "volumes: [/app/data]\n    deploy:\n      replicas: 2")
 WITH_UNKNOWN_KIND = """() => {
   const [send, known, unknown] = [fetch, "outside-volumes", "of-a-later-release"];
   window.fetch = async (url, options) => {
@@ -31,7 +33,7 @@ def test_buttons_change_nothing_without_consent(cluster, dashboard, tmp_path):
         questions.append(question.message)
         question.accept() if consents else question.dismiss()
 
-    (path := tmp_path / "compose.yaml").write_text(COMPOSE)
+    (path := tmp_path / "compose.yaml").write_text(REPLICAS)
     page, questions, consents = dashboard.page, [], False
     page.on("dialog", answer)
     page.evaluate(WITH_UNKNOWN_KIND)

@@ -10,7 +10,7 @@ from manager.api.query_consent import naming_parameters, require_query_consent
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
-from manager.apps.plan.container_data import deletion_risks, restart_risks
+from manager.apps.plan.container_data import deletion_risks, removal_risks, restart_risks
 from manager.apps.services.service_risks import service_risks
 from manager.operations.lookup import find_service
 from manager.orchestration.tasks.readiness import update_state
@@ -53,9 +53,8 @@ class ChangeHandlers:
         view, named = self._operations.memory, await self._named(call)
         # No plan covers the end of an unfinished update.
         ended = [s for s in named if owning_app(view, s) and update_state(s) in _UNFINISHED]
-        require_query_consent(
-            self._operations, call, await restart_risks(view, ended, self._ask)
-        )
+        risks = [risk for s in ended for risk in await removal_risks(view, s, self._ask)]
+        require_query_consent(self._operations, call, risks)
         return await self._write(call, self._changes.rollback, "rolled back", Fixes.roll_back)
 
     @handles(shoal_routes.SERVICE_RESTART)

@@ -227,6 +227,17 @@ async def test_rollback_of_an_unfinished_update_asks_before_it_ends_a_migration(
     await command
 
 
+@checked
+async def test_rollback_of_an_unfinished_update_asks_before_it_loses_files(shop) -> None:
+    await shop.deploy(project(web="web"))
+    command = await begin(shop, project(web="hung"))
+    DataOnNodes(shop, has_data=True)
+    async with owner_of(shop) as owner:
+        answer = await owner.post("services/shop_web/rollback?force=1", {})
+    assert "add confirmed=outside-volumes" in answer
+    command.cancel()
+
+
 @pytest.mark.parametrize(
     ("image", "has_failed", "only_tells"),
     [("shop-db", True, True), ("shop-db", False, False), ("migrating", True, False)],
