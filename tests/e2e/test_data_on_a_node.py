@@ -7,6 +7,7 @@ import tarfile
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
@@ -37,6 +38,13 @@ def single(images: None) -> Iterator[Cluster]:
         found.sandbox("down")
 
 
+@pytest.fixture
+def place() -> Iterator[Path]:
+    """Not below /tmp, where a lost directory is created again."""
+    with TemporaryDirectory(prefix="shoal-test-", dir="/var/lib") as name:
+        yield Path(name)
+
+
 def interrupt_copy(cluster: Cluster, container: str, data: Path) -> None:
     """Hang up in the middle of a file, as a killed `shoal cp` does."""
     member = tarfile.TarInfo("starts")
@@ -51,8 +59,8 @@ def interrupt_copy(cluster: Cluster, container: str, data: Path) -> None:
         eventually(partial(os.listdir, data), lambda names: len(names) == 2)
 
 
-def test_data_outlasts_accidents(single: Cluster, tmp_path: Path) -> None:
-    data, file = tmp_path / "data", tmp_path / "project/compose.yaml"
+def test_data_outlasts_accidents(place: Path, single: Cluster, tmp_path: Path) -> None:
+    data, file = place / "data", tmp_path / "project/compose.yaml"
     file.parent.mkdir()
     db = SERVICE | {"volumes": [f"{data}:/data", "/kept"]}
     file.write_text(json.dumps({"services": {"db": db}}))
@@ -63,7 +71,7 @@ def test_data_outlasts_accidents(single: Cluster, tmp_path: Path) -> None:
     eventually(partial(os.listdir, data), lambda names: names == ["starts"])
     assert (data / "starts").read_text() == "start\n"
 
-    away = data.rename(tmp_path / "away")
+    away = data.rename(place / "away")
     single.docker("m1", "kill", container)
     await_problem(single, f"it waits for directory {data}")
     assert not data.exists()
