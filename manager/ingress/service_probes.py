@@ -30,9 +30,9 @@ from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of, urls_of
-from shoal.model.ip_versions import ip_version_of
 from shoal.model.objects import Node, Service
 from shoal.model.run_options import address_ports
+from shoal.model.services.ip_versions import ip_version_of
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState

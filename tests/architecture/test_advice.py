@@ -45,7 +45,7 @@ READ_BY_DEPLOYERS = (
 """The code behind the notices and refusals of a deploy and of an app's restore."""
 ONLY_FOR_ADMINS = {
     "manager/apps/services/drain_risks.py": "",
-    "manager/apps/plan/ingress_ports.py": "then run `shoal ingress on`",
+    "manager/apps/plan/ingress/ingress_ports.py": "then run `shoal ingress on`",
 }
 """By file, a part of the messages that only an admin gets."""
 

@@ -53,9 +53,9 @@ from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
-from shoal.model.ip_versions import WILDCARDS, ip_version_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
+from shoal.model.services.ip_versions import WILDCARDS, ip_version_of
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.states import UpdateState
 

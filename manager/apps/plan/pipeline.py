@@ -49,9 +49,9 @@ from manager.apps.plan.databases.upgrade_room import with_upgrade_room
 from manager.apps.plan.databases.upgrades import with_upgrades
 from manager.apps.plan.dockerenv import with_dockerenv
 from manager.apps.plan.first_starts import with_first_starts
-from manager.apps.plan.ingress_ports import check_ingress_ports
+from manager.apps.plan.ingress.ingress_ports import check_ingress_ports
+from manager.apps.plan.ingress.own_proxies import own_proxy_risks
 from manager.apps.plan.order.planning import with_order
-from manager.apps.plan.own_proxies import own_proxy_risks
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner

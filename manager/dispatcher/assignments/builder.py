@@ -58,9 +58,9 @@ from shoal.model.defaults import (
     protocol_of,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
-from shoal.model.ip_versions import ip_version_of
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.run_options import run_options
+from shoal.model.services.ip_versions import ip_version_of
 from shoal.model.services.resources import resource_environment
 from shoal.model.services.task_context import context_of
 from shoal.model.services.template import expand_container

@@ -158,7 +158,8 @@ async def test_restore_of_a_file_waits_for_the_jobs_that_it_stops(apps) -> None:
 
     call = SimpleNamespace(body=body, flag=lambda _: False, json=lambda value, *_: value)
     hold = await handlers.hold(call)
-    assert "job shop_migrate is stopped" in hold.warnings[0]
+    assert "service migrate: it may be importing or migrating data" in hold.warnings[0]
+    assert "job shop_migrate is stopped" in hold.warnings[1]
     assert is_stopped(apps.memory, apps.cluster.service("migrate"))
     call.parts = {"id": hold.id}
     for is_over in (False, False, True):

@@ -133,9 +133,9 @@ async def test_forecast_searches_no_container_unless_the_client_asks(
 
 async def test_rm_of_several_nodes_gets_the_risks_of_each(client: Client) -> None:
     risks = await removal.removal_risks(client, await removal.find_nodes(client, ["w1", "m2"]))
-    assert [re.findall(r"/app/\w+\.db", risk.message) for risk in risks] == [
-        ["/app/w1.db"],
-        ["/app/m2.db"],
+    assert [set(re.findall(r"/app/\w+\.db", risk.message)) for risk in risks] == [
+        {"/app/w1.db"},
+        {"/app/m2.db"},
     ]
 
 
