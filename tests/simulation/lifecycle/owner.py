@@ -112,6 +112,11 @@ class Owner:
     async def start(self) -> Command:
         return await self._follow("start", {})
 
+    async def remove(self) -> Command:
+        async with self._terminal("rm") as terminal:
+            await terminal.fetch("DELETE", APP_PATH)
+        return terminal.command
+
     async def scale(self, service: str, replicas: int) -> Command:
         body = {"Replicas": {service: replicas}} | self._request_id()
         return await self._follow("scale", body, f"{service}={replicas}")

@@ -210,6 +210,15 @@ class Story:
         *earlier, last = self.changes(*period)
         return is_whole and last is command and not any(c.says("^Retrying") for c in earlier)
 
+    def is_last(self, command: Command, afterwards: float = 0.0) -> bool:
+        """Whether a command answers for the app, whatever came before it."""
+        until = command.ended + afterwards
+        if until > self.ended or self.changes(command.began, until)[-1] is not command:
+            return False
+        period = command.began, until
+        is_whole = not self.has_broken_node(*period) and not self.closed_nodes(*period)
+        return is_whole and self.has_last_word(command)
+
     def meets_restore(self, command: Command) -> bool:
         """Whether a command is refused, or loses its job, while a restore is at work."""
         running = self.changes(command.began, command.ended)
@@ -218,6 +227,11 @@ class Story:
         if stops_job and command.says("was stopped meanwhile"):
             return True
         return bool(restores) and command.says("restore", "--cancel|let it finish")
+
+    def meets_removal(self, command: Command) -> bool:
+        """Whether a command is refused, because the app is being removed or is gone."""
+        is_removed = bool(self.commands_of("rm", until=command.began))
+        return is_removed and command.says("is being removed|not found")
 
     # -- programs and visitors
 

@@ -92,7 +92,8 @@ class Containers(FakeHost):
     def make(self, task: AssignedTask) -> FakeController:
         if (program := program_of(task)) is None:
             return super().make(task)
-        times = Behaviour(prepare=0.2, start=0.05, stop=1 if program.kind is Kind.JOB else 0.2)
+        stop = 1 if program.kind is Kind.JOB else program.stop
+        times = Behaviour(prepare=0.2, start=0.05, stop=stop)
         return _ProgramController(self, task, times, self._clock)
 
 

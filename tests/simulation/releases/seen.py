@@ -39,6 +39,7 @@ class Program(Struct, frozen=True, kw_only=True, omit_defaults=True):
     Attributes:
         release: the tag of its image, and the version of its schema.
         start: the time before a server or database listens.
+        stop: the time that it takes to exit after its stop signal, unless it is a job.
         work: how long a database imports, a server migrates, or a job runs.
         migrates: the job is a migration. A server with `work` always migrates.
         needs: the names that a server calls for each request. It answers 500 if one fails.
@@ -54,6 +55,7 @@ class Program(Struct, frozen=True, kw_only=True, omit_defaults=True):
     flaw: Flaw = Flaw.NONE
     port: int = BACKEND_PORT
     start: float = 1.0
+    stop: float = 0.2
     work: float = 0.0
     migrates: bool = False
     needs: tuple[str, ...] = ()

@@ -37,7 +37,7 @@ def _restores(story: Story) -> Iterator[Failure]:
         began, ended = command.began, command.ended
         if not any(v.restored is not None and began < v.created < ended for v in story.volumes):
             yield Failure(1, "nothing-restored", ended, f"`{command}` has replaced no data")
-        is_clear = story.is_undisturbed(command, AFTERWARDS)
+        is_clear = story.is_last(command, AFTERWARDS)
         for url in story.urls() if is_clear and all(map(is_sound, story.files(ended))) else ():
             replies = story.replies(url, ended, ended + AFTERWARDS)
             if story.worked_before(command, url) and not any(r.is_ok for r in replies):
@@ -48,7 +48,8 @@ def _restores(story: Story) -> Iterator[Failure]:
 def _results(story: Story, command: Command) -> Iterator[tuple[str, str, list[Reply]]]:
     """Yield each service and URL with the replies after a command, if nothing interferes."""
     period = command.ended, command.ended + AFTERWARDS
-    if story.changes(*period) == [command] and not story.has_broken_node(*period):
+    is_clear = story.changes(*period) == [command] and not story.has_broken_node(*period)
+    if is_clear or story.is_last(command, AFTERWARDS):
         for name, service in command.file.items():
             for url in service.urls:
                 yield name, url, story.replies(url, *period)
@@ -73,7 +74,7 @@ def _other_releases(story: Story, command: Command) -> Findings:
 
 def _errors(story: Story, command: Command) -> Findings:
     """A URL that worked does not keep answering 500, unless the owner wants no judgement."""
-    if "--no-canary" in command.flags or not story.is_undisturbed(command):
+    if "--no-canary" in command.flags or not story.is_last(command):
         return
     for name, url, replies in _results(story, command):
         has_errors = replies and all(reply.status == 500 for reply in replies)
@@ -165,6 +166,8 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return
     if not is_sound(file) or not story.has_last_word(command) or story.meets_restore(command):
+        return
+    if story.meets_removal(command):
         return
     for node in story.removed_nodes(command.ended):
         if any(s.node == node or (s.volume and s.abandons != node) for s in file.values()):

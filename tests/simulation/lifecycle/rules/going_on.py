@@ -37,7 +37,7 @@ def check(story: Story) -> Iterator[Failure]:
 
 
 def _may_fail(story: Story, command: Command) -> bool:
-    if command.verb == "deploy" or story.meets_restore(command):
+    if command.verb == "deploy" or story.meets_restore(command) or story.meets_removal(command):
         return True
     if command.is_unanswered and story.faults_in(command.began, command.ended):
         return True  # a restore does not repeat its first requests while no manager leads

@@ -147,9 +147,12 @@ def _restore_has_named_it(outage: Outage) -> bool:
 def _owner_has_stopped_it(outage: Outage) -> bool:
     """A stop lasts until a later command has started all services."""
     story = outage.story
-    for stop in story.commands_of("stop", until=outage.began)[-1:]:
-        starts = story.commands_of("start", "deploy", "rollback")
-        ends = (c.ended for c in starts if c.began > stop.ended and c.exit_code == 0)
+    for stop in story.commands_of("stop", "rm", until=outage.began)[-1:]:
+        starts = story.commands_of("start", "restart", "deploy", "rollback")
+        after = stop.ended if stop.says("^Retrying") else stop.began
+        ends = (
+            c.ended for c in starts if c.began > after and c.exit_code == 0 and not c.target
+        )
         return outage.began <= min(ends, default=outage.began) + AFTERWARDS
     return False
 
