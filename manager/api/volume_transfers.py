@@ -16,6 +16,7 @@ from manager.operations.lookup import find_node
 from manager.operations.volume_reports import await_removal_report
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.services.first_start_records import restoring
+from manager.state.app_operations import check_admitted
 from manager.state.keyed_changes import insert
 from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
@@ -24,6 +25,7 @@ from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, VolumeHold
+from shoal.model.apps.operations import OperationKind
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument
 
@@ -83,6 +85,8 @@ class VolumeTransferHandlers:
         def decide() -> tuple[Group, HoldStatus]:
             view, now = self._memory, self._backend.clock.now()
             hold = volume_moves.new_hold(view, request, name, now)
+            for app in running_jobs.apps_using(view, hold.volumes) if hold.target else ():
+                check_admitted(view, app, OperationKind.MOVE)
             apps = running_jobs.apps_using(view, hold.volumes) if request.stops_jobs else ()
             jobs = [job for app in apps for job in running_jobs.running_jobs(view, app)]
             ids = self._backend.operations.ids

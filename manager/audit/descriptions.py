@@ -38,6 +38,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
+from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import (
@@ -133,7 +134,7 @@ _NOT_LOGGED = (
     *(KnownDirectories, RepositorySizes, FormerRetentions),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages, RemovedImages),
-    *(RolloutOrder, KeptNetworks),
+    *(RolloutOrder, KeptNetworks, AppOperations),
     *(GitBranch, GitLog, GitRiskIDs),
     *(ListeningPorts, JobHistory, VersionFailure),
     *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, Migrations, AppRoutes),

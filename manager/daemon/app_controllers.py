@@ -14,6 +14,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import AppUser
 from shoal.model.apps.image_checks import DailyImageCheck
 from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import ScheduledUpdates
@@ -130,6 +131,16 @@ def rollouts(m: ManagerParts, c: Context) -> Reconcile:
     return Rollouts(m.operations, m.clock, c).reconcile
 
 
+def has_orders(view: View) -> bool:
+    return any(own.order for record in view.all_keyed(AppOperations) for own in record.running)
+
+
+def continuation(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.apps.commands.continuation import Continuation
+
+    return Continuation(m.operations, m.clock, c).reconcile
+
+
 def has_failed_versions(view: View) -> bool:
     return bool(apps_with_failures(view))
 
@@ -175,6 +186,14 @@ def scheduled_updates(m: ManagerParts, c: Context) -> Reconcile:
     return ScheduledUpdater(m.operations, m.clock, c, m.env.ask_agent).reconcile
 
 
+OF_COMMANDS: Controller[ManagerParts] = Controller(
+    "unfinished commands",
+    Scope.LEADER,
+    continuation,
+    woken_by=(AppOperations,),
+    needed_if=has_orders,
+    imports=("manager.apps.commands.continuation",),
+)
 OF_UPDATES: Controller[ManagerParts] = Controller(
     "scheduled updates",
     Scope.LEADER,
@@ -185,6 +204,7 @@ OF_UPDATES: Controller[ManagerParts] = Controller(
         SpecJournal,
         AppRollout,
         AppRestore,
+        AppOperations,
         ScheduledUpdates,
         Task,
     ),
@@ -201,7 +221,7 @@ OF_GIT: tuple[Controller[ManagerParts], ...] = (
         ManagerParts.build_git_sources,
         woken_by=(
             *(GitSource, GitBranch, ReviewApp, ReviewSettings, AppUser, PendingTakeOver),
-            *(AppRollout, AppRestore, Service, ServiceStop),
+            *(AppRollout, AppRestore, AppOperations, Service, ServiceStop),
         ),
         batch_seconds=0.02,
         retry=Backoff(first=0.2, cap=5.0),

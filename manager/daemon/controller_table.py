@@ -223,6 +223,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Cluster, Node),
     ),
     Controller("rollouts", Scope.LEADER, app_controllers.rollouts, woken_by=(AppRollout,)),
+    app_controllers.OF_COMMANDS,
     *app_controllers.OF_GIT,
     app_controllers.OF_UPDATES,
     app_controllers.FAILED_VERSIONS,

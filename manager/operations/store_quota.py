@@ -24,6 +24,7 @@ from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.first_starts import FirstStarts, Migrations
+from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import RemovedImages
@@ -70,6 +71,7 @@ _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
     *(FirstStarts, Migrations, RolloutOrder, KeptNetworks, VersionFailure, RemovedImages),
+    AppOperations,
 )
 """Small records that backups, sign-out, updates and removals need. They are exempt."""
 

@@ -41,6 +41,7 @@ from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
+from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import (
@@ -190,6 +191,7 @@ KINDS = (
     Kind(FileImageEdits, Owner.APP, Lifetime.HISTORY),
     Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
+    Kind(AppOperations, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),

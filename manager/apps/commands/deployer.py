@@ -68,7 +68,8 @@ from manager.operations.image_logins import caller_logins
 from manager.operations.operations import Operations
 from manager.operations.store_writer import ATTEMPTS
 from manager.orchestration.services.first_start_records import entering
-from manager.state.data_locks import check_no_swap, check_unlocked
+from manager.state.app_operations import check_admitted
+from manager.state.data_locks import check_unlocked
 from manager.state.database_servers import may_be_postgres
 from manager.state.keyed_changes import insert
 from manager.state.keyed_kinds import PLAN_INPUTS, records_of
@@ -411,7 +412,10 @@ class Deployer:
         """Raise if the app's present state refuses the intent."""
         if target.intent.is_from_git:
             check_wanted(self._memory, target.app.name, target.intent.request_id)
-        (check_no_swap if target.intent.swap else check_unlocked)(self._memory, target.app.name)
+        if not isinstance(target.intent, Scale):
+            check_admitted(self._memory, target.app.name, target.operation)
+        if not target.intent.swap:
+            check_unlocked(self._memory, target.app.name)
         if isinstance(target.intent, UpdateImages):
             check_update(self._memory, target.intent)
 
@@ -440,7 +444,9 @@ class Deployer:
             whole = replace(plan, objects=first.objects)
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
             wanted = replace(wanted, timeout=patience)
-            changes += recording(self._operations, wanted, plan, is_new_version=is_new)
+            changes += recording(
+                self._operations, wanted, plan, target.operation, is_new_version=is_new
+            )
             changes += moving_routes(self._operations, target, plan)
             changes += adding_backends(self._memory, target, plan)
             changes += entering(self._memory, target.app.name, plan.first_starts, now)

@@ -5,13 +5,16 @@ Each returns once the services are written; the stored rollout gives the verdict
 
 import asyncio
 from collections.abc import Sequence
+from datetime import timedelta
 
 from msgspec.structs import replace
 
 from manager.apps.api_views.canaries import running_canary
 from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.single_changes import Decide, SingleChanges
+from manager.apps.commands.start_writer import StartWriter
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.files.admin_only_stand_ins import withheld_variables
 from manager.apps.history.history_store import read_history
@@ -26,7 +29,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.values import restored_spec
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.reporting.progress import POLL_SECONDS
-from manager.apps.rollout.spec_writer import SpecWriter, StartWriter
+from manager.apps.rollout.spec_writer import SpecWriter
 from manager.apps.services.service_specs import resolved
 from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import find_service
@@ -40,9 +43,11 @@ from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.api.apps.services import ServiceChange
 from shoal.model.api.apps.settings import SecretsChange
+from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.changes import Update
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
@@ -106,10 +111,20 @@ class Fixes:
         """Unlike `shoal restart`, it also runs a job again."""
         services = self._services()
         self._check_deploy([own for own in services if running_canary(self._view, own)])
-        writer = StartWriter(self._operations, self._clock, self._app)
-        for service in services:
-            spec = self._changes.restart(service).spec
-            await writer.apply(ServiceStep(action=Action.UPDATE, spec=spec, before=service))
+        operations, kind = self._operations, OperationKind.RESTART
+        names = {own.spec.name: short_name(own.spec) for own in services}
+        wanted = new_operation(
+            operations, self._clock, kind, names, names.values(), timedelta()
+        )
+        specs = [self._changes.restart(service).spec for service in services]
+        await operations.checks.admit([Update(service) for service in services])
+        ownership = Ownership(operations, self._app, wanted)
+        writer = StartWriter(operations, self._clock, self._app, ownership)
+        async with ownership.held():
+            for service, spec in zip(services, specs, strict=True):
+                await writer.apply(ServiceStep(action=Action.UPDATE, spec=spec, before=service))
+        if lost := {names[n]: by for n, by in ownership.lost.items() if ownership.is_left(n)}:
+            raise Conflict(taken_over(lost))
 
     async def resume(self) -> None:
         """Give a paused release a new verdict. Anything else only loses its update status."""

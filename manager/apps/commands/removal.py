@@ -31,7 +31,7 @@ from manager.operations.networks import users_of
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import stopping, unreachable
-from manager.state.data_locks import check_no_swap
+from manager.state.app_operations import check_admitted
 from manager.state.keyed_changes import delete
 from manager.state.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.state.stop_times import stop_time
@@ -40,11 +40,11 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps.deploys import AppRemoval, DeployEvent, RemovalWait
 from shoal.model.apps.first_starts import Migrations
+from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import NotFound
@@ -88,9 +88,7 @@ class AppRemover:
     async def plan(self) -> AppRemoval:
         """Return what would be removed. Raises if the caller may not remove all of it."""
         await self._operations.barrier.wait()
-        check_no_swap(self._memory, self._app)
-        if (restore := self._memory.keyed(AppRestore, self._app)) is not None:
-            restore.check_ended()  # it would go on, and fill the next app of this name
+        check_admitted(self._memory, self._app, OperationKind.REMOVAL)
         volumes = AppVolumes(self._memory, self._app)
         removal = await self._plan_objects(volumes)
         if self._nodes is not None:
@@ -172,7 +170,7 @@ class AppRemover:
         """Remove the app, and return what was removed and what was kept."""
         removal, operations = await self.plan(), self._operations
         if clients := self._clients():
-            stop = Stop(operations, self._clock, self._app, clients, timedelta())
+            stop = Stop(operations, self._clock, self._app, clients, timedelta(), removes=True)
             await stop.run(self._log_failure)
             removal = await self.plan()  # the stop may have taken minutes
         volumes = AppVolumes(self._memory, self._app)

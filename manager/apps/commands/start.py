@@ -13,7 +13,10 @@ from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.api_views.first_starts import interruption_warnings
 from manager.apps.commands.ended_choice import EndedChoice, choose_ended
+from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.commands.restart_scope import RestartScope
+from manager.apps.commands.start_check import unanswered
+from manager.apps.commands.start_writer import StartWriter
 from manager.apps.history.history_store import read_history
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.order.planning import update_downtime
@@ -28,14 +31,15 @@ from manager.apps.rollout.reporting.progress import (
 )
 from manager.apps.rollout.reporting.wording import progress_of
 from manager.apps.rollout.shell import Shell
-from manager.apps.rollout.spec_writer import StartWriter
 from manager.apps.rollout.states import Rollout, first_states
+from manager.apps.rollout.working_urls import urls_working_now
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.verdict.policy import DEPLOY, FOLLOW, START, Policy
 from manager.apps.verdict.watcher import Watcher
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
+from manager.state.app_operations import check_admitted
 from manager.state.lifecycle.role_table import command_for
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
@@ -43,16 +47,19 @@ from manager.store.tables import tables_of
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
+from shoal.model.apps.operations import OperationKind
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
 from shoal.model.defaults import is_job
-from shoal.model.errors import Conflict, Unavailable
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import Phase, StepState
 from shoal.model.sidecars import owner_names
 
 _NAMED = 5
+_SKIPPED = StepState(phase=Phase.FAILED, state="Skipped", detail="a later command has it")
 
 
 class _Selection(NamedTuple):
@@ -78,12 +85,29 @@ class Start:
     ) -> None:
         self._operations = operations
         self._memory = view = operations.memory
+        self._clock = clock
         self._app = app
+        self._names = names
+        self._timeout = timeout
+        self._scope = scope
+        self._kind = kind = OperationKind.RESTART if restarts else OperationKind.START
+        needed = _with_dependencies(
+            view, app, named_services(view, app, names), scope.followers
+        )
+        wanted = new_operation(operations, clock, kind, needed, names, timeout, scope.followers)
+        self._plan(Ownership(operations, app, wanted))
+        self._watcher = Watcher(view, replace(FOLLOW, timeout=timeout))
+        self._overdue: tuple[ServiceFailure, ...] = ()
+        self._unanswered: list[ServiceFailure] = []
+        self._subject = ", ".join(f"{app}/{name}" for name in names) or app
+
+    def _plan(self, ownership: Ownership) -> None:
+        operations, view, app, names = self._operations, self._memory, self._app, self._names
+        restarts, followers = self._kind is OperationKind.RESTART, self._scope.followers
         named = named_services(view, app, names)
         self._named = tuple(named.values())
-        needed = _with_dependencies(view, app, named, scope.followers)
-        named |= {name: needed[name] for name in scope.followers if name in needed}
-        self._notices = scope.notices
+        needed = _with_dependencies(view, app, named, followers)
+        named |= {name: needed[name] for name in followers if name in needed}
         if restarts:
             selection = _restart_selection(view, named, needed)
         else:
@@ -94,7 +118,10 @@ class Start:
         )
         # They had completed before, as certbot does with its port, and may do so again.
         self._may_complete = self._ended.completed - set(named if names else ())
-        writer = StartWriter(operations, clock, app, self._ended.completed)
+        self._ownership = ownership
+        self._writer = StartWriter(
+            operations, self._clock, app, ownership, self._ended.completed
+        )
         self._steps = steps = {
             step.spec.name: step
             for step in _steps(view, app, named, needed, self._ended, restarts=restarts)
@@ -102,16 +129,14 @@ class Start:
         rollout = Rollout(
             steps=steps,
             groups=member_groups(view, steps),
-            timeout=timeout,
-            began_at=clock.now(),
+            timeout=self._timeout,
+            began_at=self._clock.now(),
             policy_of=self._policy_of,
+            is_followed=self._is_followed,
         )
-        self._shell = Shell(view, clock, writer, rollout, first_states(app, rollout))
-        self._clock = clock
-        self._watcher = Watcher(view, replace(FOLLOW, timeout=timeout))
-        self._overdue: tuple[ServiceFailure, ...] = ()
-        self._verb = "restart" if restarts else "start"
-        self._subject = ", ".join(f"{app}/{name}" for name in names) or app
+        self._shell = Shell(
+            view, self._clock, self._writer, rollout, first_states(app, rollout)
+        )
 
     async def check(self) -> None:
         """Raise unless the caller may change all of the services."""
@@ -119,6 +144,7 @@ class Start:
         await self._operations.checks.admit(
             [Update(s.before) for s in steps if s.before and s.action is not Action.KEEP]
         )
+        check_admitted(self._memory, self._app, self._kind)
 
     async def downtime(self, ask: AskAgent) -> list[str]:
         """Return a warning for each gap that the restart makes certain."""
@@ -126,28 +152,57 @@ class Start:
         copy = await asyncio.to_thread(tables_of, self._memory.objects())
         return await update_downtime(copy, steps, ask, self._clock.now(), self._operations.ids)
 
-    async def run(self, send: Send) -> None:
+    async def run(self, send: Send, continued: Ownership | None = None) -> None:
         """Start the services, sending progress events and then the result."""
-        error, lines = "", ProgressLines(send)
-        steps = self._steps.values()
-        restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
-        for notice in (
-            *ended_hold_notices(self._memory, restarted),
-            *self._ended.notices,
-            *self._notices,
-        ):
-            await send(DeployEvent(notice=notice))
+        error, ownership = "", continued or self._ownership
         try:
-            with self._memory.woken_by(Service, Task) as changed:
-                while not await self._advance(lines):
-                    await asyncio.sleep(REST_SECONDS)
-                    await wait_for_event(changed, POLL_SECONDS)
-                    changed.clear()
-        except Conflict as conflict:
-            error = str(conflict)
+            async with ownership.held():
+                if self._kind is OperationKind.RESTART:
+                    await ownership.expect_urls(
+                        await urls_working_now(self._operations, self._app)
+                    )
+                self._plan(ownership)  # an earlier command may have written until now
+                await self._carry_out(ProgressLines(send))
         except Unavailable as failure:
             error = f"{failure}; run the command again to continue"
+        except ClusterError as failure:
+            error = str(failure)
         await send(DeployEvent(verdict=self._verdict(error)))
+
+    async def _carry_out(self, lines: ProgressLines) -> None:
+        steps = self._steps.values()
+        restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
+        ended_holds = ended_hold_notices(self._memory, restarted)
+        await lines.show((), (*ended_holds, *self._ended.notices, *self._scope.notices))
+        with self._memory.woken_by(Service, Task) as changed:
+            while not await self._advance(lines):
+                await asyncio.sleep(REST_SECONDS)
+                await wait_for_event(changed, POLL_SECONDS)
+                changed.clear()
+        states = self._shell.states.services.values()
+        if all(state.phase is Phase.SUCCEEDED for state in states) and not self._ownership.lost:
+            started = [step.spec.name for step in steps if step.action is not Action.KEEP]
+            self._unanswered = await unanswered(
+                self._operations, self._app, started, self._ownership, lines
+            )
+
+    def _is_followed(self, name: str) -> bool:
+        """Whether another command has written the service, or is going to."""
+        step, service = self._steps[name], self._memory.service_named(name)
+        is_own = step.action is Action.KEEP or name in self._writer.written
+        is_changed = service is not None and not is_same_spec(service.spec, step.spec)
+        return name in self._ownership.lost or is_changed or not is_own
+
+    def _undone(self) -> dict[str, OperationKind]:
+        """Return the services that a later command has taken before their start, or stops."""
+        own = self._ownership
+        return {
+            name: kind
+            for name, kind in own.lost.items()
+            if name in self._steps
+            if kind in (OperationKind.STOP, OperationKind.REMOVAL)
+            or (self._steps[name].action is not Action.KEEP and own.is_left(name))
+        }
 
     async def _advance(self, lines: ProgressLines) -> bool:
         """Advance each service by one step. Return whether the request ends."""
@@ -161,9 +216,16 @@ class Start:
         self._overdue = overdue_failures(self._memory, looks, now)
         for warning in interruption_warnings(self._memory, self._app, now):
             self._watcher.advise(warning)
-        shown = (_progress(self._steps[name], s) for name, s in states.services.items())
+        skipped = dict.fromkeys(self._undone(), _SKIPPED)
+        shown = (
+            _progress(self._steps[n], s) for n, s in {**states.services, **skipped}.items()
+        )
         await lines.show(shown, self._watcher.new_advice())
-        return states.is_done or bool(self._overdue)
+        is_open = any(
+            name not in skipped and state.phase not in (Phase.SUCCEEDED, Phase.FAILED)
+            for name, state in states.services.items()
+        )
+        return states.is_done or bool(self._overdue) or bool(skipped and not is_open)
 
     def _verdict(self, error: str) -> Verdict:
         states = {
@@ -174,6 +236,10 @@ class Start:
             for s in states.values()
             if s.failure
         )
+        failures += tuple(self._unanswered)
+        undone = {short_name(self._steps[n].spec): by for n, by in self._undone().items()}
+        if undone and not error:
+            error = taken_over(undone)
         changed = any(step.action is not Action.KEEP for step in self._steps.values())
         if failures and not error:
             error = f"{first_names([failure.service for failure in failures], _NAMED)} failed"
@@ -183,9 +249,9 @@ class Start:
                 error += f"; skipped because of that: {first_names(skipped, _NAMED)}"
         if self._overdue and not error:
             error = f"{not_ready(self._overdue)}; run `shoal app start {self._app}` to wait on"
-        summary = f"{self._verb.capitalize()}ed {self._subject}"
+        summary = f"{self._kind.capitalize()}ed {self._subject}"
         if error:
-            summary = f"the {self._verb} of {self._subject} has failed: {error}"
+            summary = f"the {self._kind} of {self._subject} has failed: {error}"
         elif not changed:
             summary = f"No changes: {self._subject} {self._why_unchanged()}"
         return Verdict(
@@ -197,7 +263,7 @@ class Start:
         )
 
     def _why_unchanged(self) -> str:
-        if self._verb == "start":
+        if self._kind is OperationKind.START:
             return "is not stopped"
         if (job := next((s.spec for s in self._named if is_job(s.spec)), None)) is None:
             return "has nothing to restart"
@@ -207,7 +273,9 @@ class Start:
         )
 
     def _policy_of(self, service: Service) -> Policy:
-        return DEPLOY if service.spec.name in self._may_complete else START
+        policy = DEPLOY if service.spec.name in self._may_complete else START
+        is_followed = self._is_followed(service.spec.name)
+        return replace(policy, timeout=self._timeout, follows_updates=is_followed)
 
 
 def _progress(step: ServiceStep, now: StepState) -> Progress:

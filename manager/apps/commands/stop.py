@@ -8,13 +8,16 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
+from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
+from manager.apps.rollout.working_urls import urls_working_now
 from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.tasks.slots import unreachable
+from manager.state.app_operations import check_admitted
 from manager.state.kept_networks import is_kept_in_vain
 from manager.state.keyed_changes import delete
 from manager.state.lifecycle.restores import running_restore
@@ -25,20 +28,20 @@ from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.changes import Change, Group, Update
-from shoal.model.errors import ClusterError, Conflict
+from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout
 
 _NAMED = 5
 _LOOK_SECONDS = KEEP_ALIVE_SECONDS / 4
 
 
 class Stop:
-    """One request to stop services. Repeating an interrupted request finishes it."""
+    """One request to stop services. With `removes`, it is the first step of a removal."""
 
     def __init__(
         self,
@@ -47,14 +50,18 @@ class Stop:
         app: str,
         names: Collection[str],
         timeout: timedelta,
+        *,
+        removes: bool = False,
     ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
         self._app = app
         self._timeout = timeout
-        self._earlier_rollout = self._memory.keyed(AppRollout, app)
+        self._kind = OperationKind.REMOVAL if removes else OperationKind.STOP
         self._services = named_services(self._memory, app, names)
+        wanted = new_operation(operations, clock, self._kind, self._services, names, timeout)
+        self._ownership = Ownership(operations, app, wanted)
         self._waiting = dict(self._services)
         self._deadlines: dict[str, float] = {}
         self._stopping_since: dict[str, float] = {}
@@ -66,9 +73,11 @@ class Stop:
     async def check(self) -> None:
         """Raise unless the caller may stop all of the services."""
         await self._operations.checks.admit([Update(s) for s in self._services.values()])
+        check_admitted(self._memory, self._app, self._kind)
 
-    async def run(self, send: Send) -> None:
+    async def run(self, send: Send, continued: Ownership | None = None) -> None:
         """Stop the services, sending progress events and then the result."""
+        self._ownership = ownership = continued or self._ownership
         error = ""
         view = self._memory
         if not all(is_stopped(view, service) for service in self._services.values()):
@@ -76,11 +85,14 @@ class Stop:
             for notice in ended_hold_notices(view, view.services_of_app(self._app)):
                 await send(DeployEvent(notice=notice))
         try:
-            while self._waiting or self._deadlines:
-                await self._advance(send)
-            await self._operations.writer.write(self._release_networks)
+            async with ownership.held():
+                await self._carry_out(send)
         except ClusterError as failure:
             error = f"{failure}; run the command again to continue"
+        own = self._services
+        lost = {short_name(own[n].spec): by for n, by in ownership.lost.items() if n in own}
+        if lost and not error:
+            error = taken_over(lost)
         if self._late and not error:
             error = f"tasks of {first_names(self._late, _NAMED)} are still stopping"
         for notice in self._notices():
@@ -96,7 +108,21 @@ class Stop:
         )
         await send(DeployEvent(verdict=verdict))
 
+    async def _carry_out(self, send: Send) -> None:
+        if self._kind is OperationKind.STOP:
+            await self._ownership.expect_urls(
+                await urls_working_now(self._operations, self._app)
+            )
+        while self._waiting or self._deadlines:
+            await self._advance(send)
+        await self._operations.writer.write(self._release_networks)
+
     async def _advance(self, send: Send) -> None:
+        self._ownership.check_current()
+        for name in self._ownership.lost:
+            self._waiting.pop(name, None)
+            if self._deadlines.pop(name, None) is not None:
+                await send(_progress(self._services[name], "Skipped", done=True))
         needed = {
             dependency.service
             for name, waits in dependencies(self._memory, self._app).items()
@@ -105,19 +131,21 @@ class Stop:
         }
         for name in [name for name in self._waiting if name not in needed]:
             service = self._waiting.pop(name)
-            if await self._operations.writer.write(partial(self._decide, service)):
-                self._has_changed = True
+            await self._ownership.write(name, "stopped", partial(self._decide, service))
             limit = self._timeout or stop_limit(self._memory, service.spec)
             self._deadlines[name] = awake_time() + limit.total_seconds()
             self._stopping_since[name] = awake_time()
             if not self._has_stopped(name):
                 await send(_progress(service, "Stopping"))
-        seconds = min(_LOOK_SECONDS, min(self._deadlines.values()) - awake_time())
+        seconds = min(_LOOK_SECONDS, min(self._deadlines.values(), default=0) - awake_time())
         if not await wait_until(
-            self._memory, lambda: any(map(self._has_stopped, self._deadlines)), seconds
+            self._memory, lambda: any(map(self._has_stopped, self._deadlines)), max(seconds, 0)
         ):
             await send(DeployEvent())
+        self._ownership.check_current()
         for name, deadline in list(self._deadlines.items()):
+            if name in self._ownership.lost:
+                continue
             if self._has_stopped(name):
                 await send(_progress(self._services[name], "Stopped", done=True))
             elif awake_time() >= deadline:
@@ -141,23 +169,14 @@ class Stop:
                 self._said.add(news)
                 await send(event)
 
-    def _decide(self, chosen: Service) -> tuple[Group, bool]:
+    def _decide(self, chosen: Service) -> tuple[Change, ...]:
         if (service := self._memory.service(chosen.id)) is None:
-            return Group(()), False
-        self._check_not_superseded(service)
+            return ()
         kept = self._keeping_stopped(service)
         if is_stopped(self._memory, service) and not kept:
-            return Group(()), False
-        changes = (*stopping(self._memory, service, self._clock.now()), *kept)
-        return Group(changes, "stopped"), True
-
-    def _check_not_superseded(self, service: Service) -> None:
-        """A deploy or rollback that has begun after this request takes over."""
-        rollout, earlier = self._memory.keyed(AppRollout, self._app), self._earlier_rollout
-        if rollout is None or (earlier is not None and earlier.uid == rollout.uid):
-            return
-        if rollout.starts and rollout.is_running and service.spec.name in rollout.services:
-            raise Conflict(f"the later deploy of version {rollout.app_version} has taken over")
+            return ()
+        self._has_changed = True
+        return *stopping(self._memory, service, self._clock.now()), *kept
 
     def _release_networks(self) -> tuple[Group, None]:
         """End what an interrupted rollout has kept for old tasks that have now ended."""

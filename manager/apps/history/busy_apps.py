@@ -2,9 +2,10 @@
 
 from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
+from manager.state.app_operations import obstacle_to
 from manager.state.lifecycle.begun_migrations import has_slow_start
-from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View, is_stopped
+from shoal.model.apps.operations import OperationKind
 from shoal.model.rollouts import AppRollout
 
 
@@ -22,8 +23,9 @@ def why_busy(view: View, app: str, *, is_scheduled: bool) -> str:
                 f" `shoal abort {app}` first"
             )
         return f"{version} is still being deployed: try again when that has ended"
-    if is_being_restored(view, app):
-        return f"{app} is being restored: try again when that has ended"
+    kind = OperationKind.AUTOMATIC if is_scheduled else OperationKind.AMENDMENT
+    if (activity := obstacle_to(view, app, kind)) is not None:
+        return f"{app} is being {activity}: try again when that has ended"
     return ""
 
 

@@ -1,11 +1,11 @@
 """How a deploy from git differs from a user's: when it waits, and what it may do. Pure."""
 
 from manager.apps.history.versions import followed_version, running_rollout
-from manager.state.data_locks import awaited_work
-from manager.state.lifecycle.restores import is_being_restored
+from manager.state.app_operations import obstacle_to
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.api.problems import OF_GIT
+from shoal.model.apps.operations import OperationKind
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
@@ -56,10 +56,8 @@ def obstacle(view: View, branch: GitBranch) -> str:
     app, rollout = branch.app, running_rollout(view, branch.app)
     if is_removed(view, branch):
         return f"{app} was removed: `{branch.command('sync')}` deploys it again"
-    if is_being_restored(view, app):
-        return f"{app} is being restored, and gets the commit afterwards"
-    if (work := awaited_work(view, app)) is not None and work.job:
-        return f"the data of {app} is being replaced, and it gets the commit afterwards"
+    if (activity := obstacle_to(view, app, OperationKind.AUTOMATIC)) is not None:
+        return f"{app} is being {activity}, and gets the commit afterwards"
     services = view.services_of_app(app)
     stopped = {service.spec.name for service in services if is_stopped(view, service)}
     if services and len(stopped) == len(services):
@@ -69,8 +67,6 @@ def obstacle(view: View, branch: GitBranch) -> str:
             f"version {rollout.app_version} of {app} is held as a canary or preview: the commit"
             f" follows after `shoal promote {app}` or `shoal abort {app}`"
         )
-    if rollout is not None and rollout.starts and not stopped.isdisjoint(rollout.stopped):
-        return f"a deploy or rollback is starting {app}, which gets the commit afterwards"
     return ""
 
 

@@ -9,6 +9,7 @@ from manager.apps.history.releases import Specs
 from manager.apps.history.source_history import Sources
 from manager.apps.intents.kinds import Deploy, Edit, Fix, Intent, Rollback, Scale, UpdateImages
 from manager.apps.services.shared_objects import Payloads
+from shoal.model.apps.operations import OperationKind
 
 
 class Prepared(Struct, frozen=True):
@@ -108,3 +109,11 @@ class Target(Struct, frozen=True, kw_only=True):
     def starts(self) -> bool:
         """Whether it starts stopped services. Only a user's deploy or rollback does."""
         return not (self.amends or self.intent.is_from_git)
+
+    @property
+    def operation(self) -> OperationKind:
+        """The column of the table that admits it."""
+        is_scheduled = isinstance(self.intent, UpdateImages) and self.intent.is_scheduled
+        if is_scheduled or self.intent.is_from_git:
+            return OperationKind.AUTOMATIC
+        return OperationKind.AMENDMENT if self.amends else OperationKind.RELEASE

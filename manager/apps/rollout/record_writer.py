@@ -19,17 +19,19 @@ from manager.apps.rollout.service_stops import deploy_fills_slots, starting_agai
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.operations.operations import Operations
 from manager.orchestration.updates.journal_entries import journaled
+from manager.state.app_operations import operation_of
 from manager.state.caller_rights import lost_rights
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
 from manager.state.lifecycle.role_table import left_to_admin, other_data_notice
-from manager.state.view import View
+from manager.state.view import View, is_stopped
 from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.change_order import RolloutOrder
+from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, Unavailable
 from shoal.model.objects import KeyedObject, Service
@@ -82,7 +84,12 @@ class RecordWriter(SpecWriter):
             self._stopped.update(work.stopped)  # `DataStage` ends it at a safe point
         elif reason := lost_rights(self._memory, self._rollout):
             raise Conflict(reason)
-        super().check_current()
+        own = operation_of(self._memory, self._app, self._rollout.uid)
+        for service in self._memory.services_of_app(self._app):
+            name = service.spec.name  # a restore stops a job without being its owner
+            is_lost = name not in self._stopped or (own is not None and name in own.lost)
+            if is_lost and is_stopped(self._memory, service):
+                raise Conflict(f"service {short_name(service.spec)} was stopped meanwhile")
 
     @override
     async def apply(self, step: ServiceStep) -> None:
@@ -146,7 +153,7 @@ class RecordWriter(SpecWriter):
     @override
     def _guarded(self, group: Group) -> Group:
         guards = (*group.unchanged_objects, self._version_id, self._rollout.id)
-        return replace(group, unchanged_objects=guards)
+        return replace(group, unchanged_objects=(*guards, AppOperations.id_for(self._app)))
 
     async def save(
         self,

@@ -18,6 +18,7 @@ from manager.ingress.traefik_service import proxy_service
 from manager.operations.credentials import registry_auth_of
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
+from manager.state.app_operations import admitting_rollout, owed_stops
 from manager.state.caller_rights import account_of, lost_rights
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
@@ -25,6 +26,7 @@ from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.apps.backup_or_restore import DataWork, Stage
 from shoal.model.apps.change_order import RolloutOrder, StepOrder
+from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.changes import Change, Update
 from shoal.model.ingress.handovers import AppRoutes
@@ -44,6 +46,7 @@ def new_rollout(
     stopped = [s.spec.name for s in services if is_stopped(view, s)]
     # If nothing is stopped, a user's equal deploy can follow the rollout of a commit.
     starts = target.starts if stopped else not target.amends
+    stopping = owed_stops(view, app).difference(s.spec.name for s in plan.services if starts)
     logins = Logins(
         new={step.spec.name: step.credentials for step in plan.services}
         | {INGRESS: intent.ingress_login},
@@ -67,7 +70,9 @@ def new_rollout(
         sealed=seal_logins(sealer, app, logins),
         canary=intent.canary,
         starts=starts and not isinstance(intent, Restore),
-        stopped=tuple(sorted(intent.stopped if isinstance(intent, Restore) else stopped)),
+        stopped=tuple(
+            sorted(intent.stopped if isinstance(intent, Restore) else {*stopped, *stopping})
+        ),
         is_rollback=intent.is_rollback if isinstance(intent, Fix) else bool(target.restores),
         is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),
         changed=plan.version.state is VersionState.UNFINISHED
@@ -95,12 +100,17 @@ def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
 
 
 def recording(
-    operations: Operations, wanted: AppRollout, plan: DeployPlan, *, is_new_version: bool
+    operations: Operations,
+    wanted: AppRollout,
+    plan: DeployPlan,
+    kind: OperationKind,
+    *,
+    is_new_version: bool,
 ) -> tuple[Change, ...]:
     """Return the changes that start a rollout, or let the running one stand in for it."""
     view, work = operations.memory, plan.work
     if (stored := view.keyed(AppRollout, wanted.app)) is None:
-        return insert(wanted), *_awaiting(view, wanted, work), *_ordering(view, wanted, plan)
+        return insert(wanted), *_beginning(view, wanted, plan, kind)
     requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
     awaited = awaited_work(view, wanted.app)
     has_other_work = (work and work.job) or (awaited and awaited.rule != (work and work.rule))
@@ -109,13 +119,20 @@ def recording(
         owed = stored.owed_urls
         owed = replace(owed, rollout=wanted.uid) if owed.working else owed
         wanted = replace(wanted, requests=requests, earlier=earlier, owed=owed)
-        return put(view, wanted), *_awaiting(view, wanted, work), *_ordering(view, wanted, plan)
+        return put(view, wanted), *_beginning(view, wanted, plan, kind)
     # A rollback joins too: a new rollout would forget the timeout, the email and the removals.
     email = stored.ingress_email
     if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
         email = wanted.ingress_email
     joined = replace(stored, requests=requests, ingress_email=email)
-    return (Update(joined),)
+    return Update(joined), admitting_rollout(view, joined, kind)
+
+
+def _beginning(
+    view: View, rollout: AppRollout, plan: DeployPlan, kind: OperationKind
+) -> tuple[Change, ...]:
+    admission = admitting_rollout(view, rollout, kind)
+    return admission, *_awaiting(view, rollout, plan.work), *_ordering(view, rollout, plan)
 
 
 def moving_routes(

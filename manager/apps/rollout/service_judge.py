@@ -52,7 +52,7 @@ class ServiceJudge:
     def check(self, *, room_is_coming: bool) -> None:
         """Judge the service by its tasks."""
         view, own, alarm = self._view, self._own, self._at.alarm
-        if self._at.rollout.only_starts:
+        if self._at.rollout.only_starts or self._at.rollout.is_followed(own.step.spec.name):
             self._check_started()
             return
         if (service := own.service) is None:

@@ -5,21 +5,19 @@ dead client or manager blocks nothing. A started write completes even if its tas
 because other users' writes may share its transaction.
 """
 
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.desired_state.app_records import AppRecords
-from manager.apps.history.versions import running_rollout, unwritten_services
 from manager.apps.plan.planner import service_change
 from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.early_end import completed_early
-from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
-from manager.apps.rollout.service_stops import starting, starting_again, stopping
+from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating
+from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.ingress.handover_records import regaining_routes
@@ -27,7 +25,6 @@ from manager.operations.credentials import registry_auth_of, seal_registry_auth
 from manager.operations.image_logins import kept_login
 from manager.operations.operations import Operations
 from manager.operations.services import ServiceUpdate, changed_service, new_service
-from manager.operations.waking import waking
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.updates.journal_entries import (
@@ -42,7 +39,6 @@ from manager.orchestration.updates.rollback_target import fallback_spec
 from manager.orchestration.updates.rolled_back_images import rejecting
 from manager.state.kept_networks import has_task_on_left_network, merged
 from manager.state.keyed_changes import delete, edit
-from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from manager.store.commit import fold
 from manager.store.draft import Draft
@@ -51,15 +47,13 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.change_order import KeptNetworks
-from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_of, image_registry, mode_of
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, ResourceExhausted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
-from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why
@@ -83,13 +77,7 @@ class SpecWriter:
         }
 
     def check_current(self) -> None:
-        """Raise `Conflict` if a later request has overruled this one."""
-        for record in self._memory.all_keyed(ServiceStop):
-            service = self._memory.service(ServiceID(record.id.partition("/")[2]))
-            if service is None or app_of(service.spec.labels) != self._app:
-                continue
-            if is_stopped(self._memory, service) and service.spec.name not in self._stopped:
-                raise Conflict(f"service {short_name(service.spec)} was stopped meanwhile")
+        """Raise `Conflict` if a later command has taken over. Only an operation can tell."""
 
     def _refreshed(self, step: ServiceStep) -> ServiceSpec:
         return refreshed(self._memory, step, {}).spec
@@ -226,7 +214,7 @@ class SpecWriter:
             if changes and present is not None and has_task_on_left_network(view, present):
                 spec = present.spec
                 forced = with_force_update(spec, spec.task_template.force_update + 1)
-                changes += (Update(_restarted(view, present, forced, now, is_in_rollout=True)),)
+                changes += (Update(restarted(view, present, forced, now, is_in_rollout=True)),)
             return Group(changes, f"deploy of {self._app}")
 
         await self.commit(decide)
@@ -323,61 +311,16 @@ class SpecWriter:
         return group
 
 
-class StartWriter(SpecWriter):
-    """Starts a service for the action `create`, and replaces its tasks for `update`.
-
-    The services in `repeated` also start if they have exited with 0.
-    """
-
-    def __init__(
-        self, operations: Operations, clock: Clock, app: str, repeated: Container[str] = ()
-    ) -> None:
-        super().__init__(operations, clock, app)
-        self._repeated = repeated
-        self._earlier = self._memory.keyed(AppRollout, app)
-
-    def _check_no_later_deploy(self, step: ServiceStep) -> None:
-        """A restart would end the canary of a deploy that has begun, or was repeated, since."""
-        rollout, earlier = running_rollout(self._memory, self._app), self._earlier
-        if rollout is None or step.spec.name not in unwritten_services(self._memory, rollout):
-            return
-        if not earlier or (earlier.uid, earlier.requests) != (rollout.uid, rollout.requests):
-            raise Conflict(
-                f"service {short_name(step.spec)} is left to a later deploy, which changes it"
-                f" for version {rollout.app_version}"
-            )
-
-    @override
-    async def apply(self, step: ServiceStep) -> None:
-        def decide() -> tuple[Change, ...]:
-            view, now = self._memory, self._clock.now()
-            if (service := view.service_named(step.spec.name)) is None:
-                raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
-            self._check_not_overridden(step, service)
-            if step.action is Action.UPDATE:
-                self._check_no_later_deploy(step)
-                spec, is_written = self._refreshed(step), was_written(view, service)
-                return (Update(_restarted(view, service, spec, now, is_in_rollout=is_written)),)
-            if is_asleep(view, service):
-                return waking(view, service.id, "it was started", now).changes
-            completed = step.spec.name in self._repeated
-            return starting_again(view, service, now, self._operations.ids, completed=completed)
-
-        if step.action is not Action.KEEP:
-            await self.commit(lambda: Group(decide(), "started"))
-            self._stopped.discard(step.spec.name)
-
-
-def _restarted(
+def restarted(
     view: View, service: Service, spec: ServiceSpec, now: datetime, *, is_in_rollout: bool
 ) -> Service:
     """Return the service with a spec that only restarts it. A rollout may need its old spec."""
     request = ServiceUpdate(spec=spec, version=service.version)
-    restarted = changed_service(view, service, request, now)
+    changed = changed_service(view, service, request, now)
     if not is_in_rollout:
-        return restarted
+        return changed
     return replace(
-        restarted,
+        changed,
         previous_spec=service.previous_spec,
         previous_spec_version=service.previous_spec_version,
     )

@@ -25,6 +25,7 @@ class Rollout(Struct, frozen=True, kw_only=True):
         stored: None for a start, a restart, a restore or a recovery, which keep no record.
         policy_of: how to judge a service.
         only_starts: it rolls nothing back, and leaves a service to whoever changes it.
+        is_followed: it treats this service so, because another command has written it.
     """
 
     steps: Mapping[str, ServiceStep]
@@ -34,6 +35,7 @@ class Rollout(Struct, frozen=True, kw_only=True):
     stored: AppRollout | None = None
     policy_of: Callable[[Service], Policy] = lambda _: DEPLOY
     only_starts: bool = False
+    is_followed: Callable[[str], bool] = lambda _: False
 
 
 class States(Struct, frozen=True, kw_only=True):

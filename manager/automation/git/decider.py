@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from manager.apps.history.git_deploys import obstacle
 from manager.apps.history.versions import running_rollout
-from manager.automation.git.app_starts import may_be_starting
 from manager.automation.git.attempts import Progress, advanced
 from manager.automation.git.branches import (
     UNFINISHED,
@@ -46,7 +45,6 @@ from shoal.model.ids import IdSource
 from shoal.model.rollouts import AppRollout
 
 _NAMED = 5
-_RECHECK = timedelta(seconds=1)
 _LONGEST_REDEPLOY = timedelta(hours=4)
 """The longest pause after a failed rollout. Each one starts tasks, and may take a backup."""
 
@@ -189,7 +187,7 @@ def _due(view: View, source: GitSource, branch: GitBranch, now: datetime) -> dat
     if not branch.is_review and branch.branch != source.branch:
         return None
     if branch.state == BranchState.QUEUED:
-        return now + _RECHECK if may_be_starting(view, branch, now) else now
+        return now
     if branch.state == BranchState.RETRYING:
         longest = _LONGEST_REDEPLOY if branch.begun else LONGEST_RETRY
         return retry_due(branch.ended, branch.failures, now, longest)

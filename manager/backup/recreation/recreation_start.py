@@ -30,10 +30,6 @@ class _HeldWriter(SpecWriter):
     """Ends the stop of a held service, and leaves all others as they are."""
 
     @override
-    def check_current(self) -> None:
-        """No request overrules it: `starting` leaves out what a user has changed."""
-
-    @override
     async def apply(self, step: ServiceStep) -> None:
         await self.start([step.spec.name])
 

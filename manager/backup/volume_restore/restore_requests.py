@@ -12,6 +12,7 @@ from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.backup.volumes.volume_users import services_using
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
+from manager.state.app_operations import admitting_restore, check_admitted
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.roles import Kind, role
@@ -27,6 +28,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.backup_or_restore import Stage
+from shoal.model.apps.operations import OperationKind
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
@@ -37,9 +39,7 @@ from shoal.model.stored_causes import Why
 
 
 def check_idle(view: View, app: str) -> None:
-    check_no_swap(view, app)
-    if (restore := view.keyed(AppRestore, app)) is not None:
-        restore.check_ended()
+    check_admitted(view, app, OperationKind.RESTORE)
 
 
 def check_of(view: View, restore: AppRestore) -> RestoreCheck | None:
@@ -83,7 +83,8 @@ def start_restore(
     if (source := request.source) is not None:
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
         restore = replace(restore, destination=source.destination, sealed=sealed)
-    changes = (put(view, restore), *requesting(view, restore, request))
+    admission = admitting_restore(view, app, restore.run)
+    changes = (put(view, restore), admission, *requesting(view, restore, request))
     if restoration.clients is not None:
         earlier = view.keyed(RestoreCheck, app)
         check = RestoreCheck(

@@ -75,10 +75,6 @@ class _TurnWriter(SpecWriter):
         self._take_turn = take_turn
 
     @override
-    def check_current(self) -> None:
-        """No request overrules it: a service that a user stops is left stopped."""
-
-    @override
     async def apply(self, step: ServiceStep) -> None:
         await self._take_turn(step.spec.name)
 

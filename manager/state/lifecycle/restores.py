@@ -5,6 +5,7 @@ from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.objects import Service
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
@@ -18,6 +19,21 @@ def running_restore(view: View, app: str) -> AppRestore | None:
 
 def is_being_restored(view: View, app: str) -> bool:
     return running_restore(view, app) is not None
+
+
+def is_replacing_data(view: View, restore: AppRestore) -> bool:
+    """Whether it has yet to replace data that a service could write before.
+
+    No task starts on a volume that waits for its data.
+    """
+    unfinished = view.keyed(UnfinishedRestore, restore.app)
+    empty = {volume.volume for volume in unfinished.empty} if unfinished is not None else ()
+    return restore.state == RestoreState.RUNNING and any(
+        mounts_volume(view, service, volume.volume)
+        for volume in restore.pending
+        if volume.volume not in empty
+        for service in view.services_of_app(restore.app)
+    )
 
 
 def is_stopped_by_restore(view: View, service: Service) -> bool:

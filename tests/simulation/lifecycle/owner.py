@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
 from math import inf
 
+from shoal.common.aio.concurrent import alongside
 from shoal.model.apps.risks import RiskKind
 from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.errors import ClusterError, Unavailable
@@ -113,7 +114,13 @@ class Owner:
         return await self._follow("start", {})
 
     async def remove(self) -> Command:
-        async with self._terminal("rm") as terminal:
+        async def show_waits(terminal: Terminal) -> None:
+            while True:
+                await asyncio.sleep(AFTERWARDS)
+                wait = await terminal.fetch("GET", f"{APP_PATH}/removal/wait")
+                terminal.show(wait.get("Reason", ""), f"app {APP}", "Removing")
+
+        async with self._terminal("rm") as terminal, alongside(show_waits(terminal)):
             await terminal.fetch("DELETE", APP_PATH)
         return terminal.command
 

@@ -21,7 +21,11 @@ def check(story: Story) -> Iterator[Failure]:
         checks = [_canary_without_evidence, _reachable_with_errors]
         if command.file is not None and command.exit_code == 0 and not command.is_held:
             checks += [_other_releases, _errors, _sidecars, _connections, _missing_canaries]
-        if command.verb == "deploy" and command.exit_code == 1:
+        if (
+            command.verb == "deploy"
+            and command.exit_code == 1
+            and not story.meets_removal(command)
+        ):
             checks += [_failed_without_reason]
         at = min(command.ended, story.ended)
         for findings in checks:
@@ -166,8 +170,6 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return
     if not is_sound(file) or not story.has_last_word(command) or story.meets_restore(command):
-        return
-    if story.meets_removal(command):
         return
     for node in story.removed_nodes(command.ended):
         if any(s.node == node or (s.volume and s.abandons != node) for s in file.values()):

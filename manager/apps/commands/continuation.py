@@ -1,0 +1,100 @@
+"""The leader's controller that finishes a start, restart or stop whose manager is lost."""
+
+from datetime import timedelta
+from functools import partial
+
+import structlog
+from msgspec.structs import replace
+
+from manager.apps.commands.ownership import BEAT_SECONDS, Ownership
+from manager.apps.commands.restart_scope import RestartScope
+from manager.apps.commands.start import Start
+from manager.apps.commands.stop import Stop
+from manager.operations.operations import Operations
+from manager.orchestration.controller_runner import Context
+from manager.state.app_operations import operation_of, record_of
+from manager.state.keyed_changes import put
+from manager.state.mixed_versions import managers_before
+from shoal.common.aio.stalls import awake_time
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.apps.deploys import DeployEvent
+from shoal.model.apps.operations import AppOperations, LifecycleOrder, Operation, OperationKind
+from shoal.model.changes import Change
+from shoal.model.errors import NotFound
+
+_log = structlog.get_logger(__name__)
+
+SILENT_SECONDS = 4 * BEAT_SECONDS
+
+
+class Continuation:
+    """Starts a job for each order whose `beats` have not risen for `SILENT_SECONDS`."""
+
+    def __init__(self, operations: Operations, clock: Clock, context: Context) -> None:
+        self._operations = operations
+        self._view = operations.memory
+        self._clock = clock
+        self._context = context
+        self._seen_at: dict[tuple[str, int], float] = {}
+
+    async def reconcile(self) -> float | None:
+        now, before = awake_time(), self._seen_at
+        self._seen_at = {}
+        for record in self._view.all_keyed(AppOperations):
+            for own in record.running:
+                if own.order is None:
+                    continue
+                since = self._seen_at[own.uid, own.beats] = before.get(
+                    (own.uid, own.beats), now
+                )
+                if now >= since + SILENT_SECONDS:
+                    job = partial(self._finish, record.app, own, own.order)
+                    self._context.jobs.start(own.uid, job)
+        return BEAT_SECONDS if self._seen_at else None
+
+    async def _finish(self, app: str, silent: Operation, order: LifecycleOrder) -> None:
+        uid = self._operations.ids.new()
+
+        def adopting() -> list[Change]:
+            """Another `uid` fences the manager that had it, if that is only cut off."""
+            record = record_of(self._view, app)
+            running = tuple(replace(o, uid=uid) if o == silent else o for o in record.running)
+            is_silent = running != record.running
+            return [put(self._view, replace(record, running=running))] if is_silent else []
+
+        await self._context.commit.write_decided("command continued", adopting)
+        if (own := operation_of(self._view, app, uid)) is None:
+            return
+        ownership = Ownership(self._operations, app, own, is_admitted=True)
+        if own.kind is OperationKind.REMOVAL or not own.left or self._may_be_outdated(order):
+            await ownership.end()
+            return
+        with acting_as(order.caller):
+            try:
+                work = self._work(app, own.kind, order)
+            except NotFound as error:
+                _log.info("command not continued", app=app, reason=str(error))
+                await ownership.end()
+            else:
+                await work.run(partial(_log_result, app), ownership)
+
+    def _may_be_outdated(self, order: LifecycleOrder) -> bool:
+        """A manager of 0.7 notes no later command, and a backup of the store has none."""
+        # COMPAT(peer 0.7): The check of the managers' versions.
+        cluster = self._view.cluster()
+        is_recovered = cluster and cluster.forced_at and cluster.forced_at > order.began_at
+        return bool(is_recovered or managers_before(self._view, "0.8"))
+
+    def _work(self, app: str, kind: OperationKind, order: LifecycleOrder) -> Start | Stop:
+        request = app, order.names, timedelta(seconds=order.timeout)
+        if kind is OperationKind.STOP:
+            return Stop(self._operations, self._clock, *request)
+        scope = RestartScope(followers=frozenset(order.followers))
+        restarts = kind is OperationKind.RESTART
+        return Start(self._operations, self._clock, *request, restarts=restarts, scope=scope)
+
+
+async def _log_result(app: str, event: DeployEvent) -> None:
+    if event.verdict is not None:
+        _log.info("continued command ended", app=app, summary=event.verdict.summary)

@@ -1,0 +1,184 @@
+"""Decides what a command does to those that are changing its app already. Pure.
+
+Each command is admitted by `TABLE`, in a transaction that writes the app's `AppOperations`.
+Its later writes depend on that record, so it cannot write a service that it has lost.
+docs/reference/apps.md prints the table.
+"""
+
+from collections.abc import Iterator, Mapping
+from enum import StrEnum
+
+from msgspec.structs import replace
+
+from manager.state.data_locks import awaited_work, check_no_swap
+from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import is_replacing_data, running_restore
+from manager.state.view import View, is_stopped
+from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.operations import AppOperations, Operation, OperationKind
+from shoal.model.changes import Change
+from shoal.model.errors import Conflict
+from shoal.model.rollouts import UNWRITTEN, AppRollout
+
+MAX_OPERATIONS = 50
+
+
+class Activity(StrEnum):
+    """What is happening to an app. The value completes "the app is being"."""
+
+    DEPLOYING = "deployed"
+    DEPLOYING_STOPPED = "started by a deploy or rollback"
+    STARTING = "started"
+    STOPPING = "stopped"
+    REMOVING = "removed"
+    RESTORING = "restored"
+    AROUND_RESTORE = "restored or started on restored data"
+    SWAPPING = "given other data"
+
+
+class Rule(StrEnum):
+    """What a later command does."""
+
+    TAKES_OVER = "takes over"
+    BESIDE = "runs too"
+    REFUSED = "refused"
+
+
+COLUMNS = (
+    (OperationKind.RELEASE,),
+    (OperationKind.AMENDMENT,),
+    (OperationKind.START, OperationKind.RESTART),
+    (OperationKind.STOP,),
+    (OperationKind.REMOVAL,),
+    (OperationKind.RESTORE,),
+    (OperationKind.MOVE,),
+    (OperationKind.AUTOMATIC,),
+)
+_TAKES, _BESIDE, _NO = Rule.TAKES_OVER, Rule.BESIDE, Rule.REFUSED
+TABLE: Mapping[Activity, tuple[Rule, ...]] = {
+    Activity.DEPLOYING: (_TAKES, _TAKES, _BESIDE, _TAKES, _TAKES, _BESIDE, _BESIDE, _TAKES),
+    Activity.DEPLOYING_STOPPED: (_TAKES, _NO, _BESIDE, _TAKES, _TAKES, _BESIDE, _BESIDE, _NO),
+    Activity.STARTING: (_TAKES, _TAKES, _BESIDE, _TAKES, _TAKES, _BESIDE, _BESIDE, _NO),
+    Activity.STOPPING: (_TAKES, _BESIDE, _TAKES, _BESIDE, _BESIDE, _BESIDE, _BESIDE, _NO),
+    Activity.REMOVING: (_NO, _NO, _NO, _NO, _BESIDE, _NO, _NO, _NO),
+    Activity.RESTORING: (_NO, _NO, _NO, _BESIDE, _NO, _NO, _NO, _NO),
+    Activity.AROUND_RESTORE: (_BESIDE, _BESIDE, _BESIDE, _BESIDE, _NO, _NO, _BESIDE, _NO),
+    Activity.SWAPPING: (_NO, _NO, _NO, _NO, _NO, _NO, _NO, _NO),
+}
+_OF_ORDERS = {
+    OperationKind.START: Activity.STARTING,
+    OperationKind.RESTART: Activity.STARTING,
+    OperationKind.STOP: Activity.STOPPING,
+    OperationKind.REMOVAL: Activity.REMOVING,
+}
+
+
+def _rule(activity: Activity, kind: OperationKind) -> Rule:
+    return next(r for r, kinds in zip(TABLE[activity], COLUMNS, strict=True) if kind in kinds)
+
+
+def record_of(view: View, app: str) -> AppOperations:
+    return view.keyed(AppOperations, app) or AppOperations(id=AppOperations.id_for(app))
+
+
+def operation_of(view: View, app: str, uid: str) -> Operation | None:
+    return next((own for own in record_of(view, app).running if own.uid == uid), None)
+
+
+def activities(view: View, app: str) -> Iterator[tuple[Activity, str]]:
+    """Yield what is happening to the app, each with the `uid` of its operation or ""."""
+    if (work := awaited_work(view, app)) is not None and work.job:
+        yield Activity.SWAPPING, ""
+    if (restore := running_restore(view, app)) is not None:
+        is_replacing = is_replacing_data(view, restore)
+        yield Activity.RESTORING if is_replacing else Activity.AROUND_RESTORE, ""
+    for own in record_of(view, app).running:
+        if own.order is not None:
+            yield _OF_ORDERS[own.kind], own.uid
+    if (rollout := view.keyed(AppRollout, app)) is not None and rollout.is_running:
+        has_starts = _has_services_to_start(view, rollout)
+        yield Activity.DEPLOYING_STOPPED if has_starts else Activity.DEPLOYING, rollout.uid
+
+
+def _has_services_to_start(view: View, rollout: AppRollout) -> bool:
+    names = (name for name, step in rollout.services.items() if step.now.phase in UNWRITTEN)
+    services = filter(None, map(view.service_named, names))
+    return rollout.starts and any(is_stopped(view, service) for service in services)
+
+
+def obstacle_to(view: View, app: str, kind: OperationKind) -> Activity | None:
+    """Return the activity that refuses a command of this kind, if there is one."""
+    found = (activity for activity, _ in activities(view, app))
+    return next((one for one in found if _rule(one, kind) is Rule.REFUSED), None)
+
+
+def check_admitted(view: View, app: str, kind: OperationKind) -> None:
+    """Raise `Conflict`, with the way out, if the table refuses a command now."""
+    if (activity := obstacle_to(view, app, kind)) is None:
+        return
+    check_no_swap(view, app)
+    restore = running_restore(view, app)
+    if restore is not None and activity in (Activity.RESTORING, Activity.AROUND_RESTORE):
+        cancel = f", or end it with `{app_command('restore', app, ('--cancel',))}`"
+        raise Conflict(
+            f"a restore of app {app} is {restore.state}: wait for it"
+            + ("" if restore.has_begun_swapping else cancel)
+        )
+    advice = "try again when that has ended"
+    if activity is Activity.DEPLOYING_STOPPED:
+        advice += f", or end it with `shoal app stop {app}`"
+    raise Conflict(f"app {app} is being {activity}: {advice}")
+
+
+def admitted(view: View, app: str, wanted: Operation) -> AppOperations:
+    """Return the record with a new command, which has taken over what the table says."""
+    check_admitted(view, app, wanted.kind)
+    record, found = record_of(view, app), {uid: one for one, uid in activities(view, app)}
+    earlier = [
+        _overtaken(own, wanted) if _rule(found[own.uid], wanted.kind) is _TAKES else own
+        for own in record.running
+        if own.uid in found and own.uid != wanted.uid
+    ]
+    if len(earlier) >= MAX_OPERATIONS:
+        raise Conflict(f"{len(earlier)} commands are changing app {app}: wait for one to end")
+    return replace(record, number=record.number + 1, running=(*earlier, wanted))
+
+
+def _overtaken(earlier: Operation, later: Operation) -> Operation:
+    """A stop loses all that is to run. Any other command loses only what will be written."""
+    wanted = later.services if earlier.kind is OperationKind.STOP else later.left
+    taken = dict.fromkeys((name for name in earlier.services if name in wanted), later.kind)
+    return replace(earlier, lost={**earlier.lost, **taken})
+
+
+def owed_stops(view: View, app: str) -> set[str]:
+    """Return the services that running commands are stopping."""
+    stops = (own for own in record_of(view, app).running if own.kind is OperationKind.STOP)
+    return {name for own in stops for name in own.services if name not in own.lost}
+
+
+def admitting_rollout(view: View, rollout: AppRollout, kind: OperationKind) -> Change:
+    """Return the change that admits a new rollout, or a request that joins one."""
+
+    def will_write(name: str) -> bool:
+        """A service that it leaves stopped stays with the command that is to start it."""
+        service, step = view.service_named(name), rollout.services[name]
+        if service is not None and is_stopped(view, service):
+            return rollout.starts
+        return step.action != "keep"
+
+    wanted = Operation(
+        uid=rollout.uid,
+        kind=kind,
+        services=tuple(rollout.services) if rollout.starts else (),
+        left=tuple(filter(will_write, rollout.services)),
+    )
+    record = admitted(view, rollout.app, wanted)
+    if rollout.starts or not rollout.stopped:  # its own check decides about the URLs
+        record = replace(record, working_urls=())
+    return put(view, record)
+
+
+def admitting_restore(view: View, app: str, run: str) -> Change:
+    """Return the change that admits a restore. Its own record tells how far it is."""
+    return put(view, admitted(view, app, Operation(uid=run, kind=OperationKind.RESTORE)))
