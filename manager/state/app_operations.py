@@ -24,16 +24,16 @@ MAX_OPERATIONS = 50
 
 
 class Activity(StrEnum):
-    """What is happening to an app. The value completes "the app is being"."""
+    """What is happening to an app. The value completes "the app is being ...", as a row."""
 
     DEPLOYING = "deployed"
     DEPLOYING_STOPPED = "started by a deploy or rollback"
-    STARTING = "started"
+    STARTING = "started or restarted"
     STOPPING = "stopped"
     REMOVING = "removed"
     RESTORING = "restored"
-    AROUND_RESTORE = "restored or started on restored data"
-    SWAPPING = "given other data"
+    AROUND_RESTORE = "restored, with no data to lose"
+    SWAPPING = "given other data by a rollback or an upgrade"
 
 
 class Rule(StrEnum):
@@ -109,7 +109,8 @@ def _has_services_to_start(view: View, rollout: AppRollout) -> bool:
 def obstacle_to(view: View, app: str, kind: OperationKind) -> Activity | None:
     """Return the activity that refuses a command of this kind, if there is one."""
     found = (activity for activity, _ in activities(view, app))
-    return next((one for one in found if _rule(one, kind) is Rule.REFUSED), None)
+    obstacle = next((one for one in found if _rule(one, kind) is Rule.REFUSED), None)
+    return Activity.RESTORING if obstacle is Activity.AROUND_RESTORE else obstacle
 
 
 def check_admitted(view: View, app: str, kind: OperationKind) -> None:
@@ -118,7 +119,7 @@ def check_admitted(view: View, app: str, kind: OperationKind) -> None:
         return
     check_no_swap(view, app)
     restore = running_restore(view, app)
-    if restore is not None and activity in (Activity.RESTORING, Activity.AROUND_RESTORE):
+    if restore is not None and activity is Activity.RESTORING:
         cancel = f", or end it with `{app_command('restore', app, ('--cancel',))}`"
         raise Conflict(
             f"a restore of app {app} is {restore.state}: wait for it"

@@ -8,13 +8,15 @@ from manager.apps.rollout.reporting.progress import POLL_SECONDS, ProgressLines
 from manager.apps.rollout.response_check import silent_services
 from manager.apps.verdict.waits import QUIET
 from manager.operations.operations import Operations
+from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import activities, record_of
-from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.common.aio.concurrent import first_error
 from shoal.common.clock import monotonic
 from shoal.model.api.apps.deploys import ServiceFailure
+from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.routes import urls_of
+from shoal.model.objects import Service
 
 
 async def unanswered(
@@ -29,15 +31,15 @@ async def unanswered(
     A later command that takes a service over, or that may break a URL, ends the check.
     """
     view = operations.memory
-    services = [s for s in view.services_of_app(app) if not is_stopped(view, s)]
-    is_whole = len(services) == len(view.services_of_app(app)) and _is_alone(view, app)
-    record = record_of(view, app)
+    services, record = view.services_of_app(app), record_of(view, app)
+    is_alone = len(list(activities(view, app))) == 1
+    is_whole = is_alone and not any(_is_turned_off(view, service) for service in services)
     urls = set(record.working_urls if is_whole else ())
     probed = [
         service
         for service in services
         if service.spec.name in started or urls.intersection(urls_of(service.spec))
-        if not is_asleep(view, service)
+        if readiness_of(view, service).running
     ]
     began, is_named = monotonic(), False
     with first_error():
@@ -63,5 +65,7 @@ async def unanswered(
     return failures
 
 
-def _is_alone(view: View, app: str) -> bool:
-    return len(list(activities(view, app))) == 1
+def _is_turned_off(view: View, service: Service) -> bool:
+    """Whether the owner has stopped it or scaled it to 0, which may break any URL."""
+    is_at_zero = mode_of(service.spec) is Mode.REPLICATED and not replicas_of(service.spec)
+    return is_at_zero or is_stopped(view, service)

@@ -22,7 +22,7 @@ from tests.simulation.lifecycle.project import (
     with_backend,
 )
 from tests.simulation.lifecycle.run import History, play
-from tests.simulation.lifecycle.story import AFTERWARDS, Command, Story
+from tests.simulation.lifecycle.story import AFTERWARDS, NEW_LEADER, Command, Story
 from tests.simulation.world import Size
 
 SERVERS = ("web", "api", "db")
@@ -156,3 +156,22 @@ def _wrong_end(story: Story, accepted: list[Command]) -> Iterator[str]:
     schema = story.volumes[-1].schema_at(story.ended)
     if last.verb == "deploy" and schema < last.file["migrate"].release:
         yield f"after `{last}`, the data has schema {schema}"
+
+
+@pytest.mark.parametrize("verb", ["stop", "start", "restart"])
+def test_leader_finishes_a_command_whose_client_and_manager_are_lost(verb: str) -> None:
+    async def script(owner: Owner) -> None:
+        await owner.deploy(FIRST)
+        if verb == "start":
+            await owner.stop()
+        client = owner.meanwhile(COMMANDS[verb](owner))
+        await asyncio.sleep(2)
+        client.cancel()
+        await owner.suffer(NEW_LEADER, "", 3)
+        await asyncio.sleep(50)
+
+    outcome = play(History(script, Size(1, 1)))
+    story, report = outcome.story, outcome.report()
+    started = [run.service for run in story.runs if run.began > story.commands[-1].began]
+    assert started == ([] if verb == "stop" else ["db", "api", "web"]), report
+    assert _running(story, story.ended) == (set() if verb == "stop" else set(SERVERS)), report

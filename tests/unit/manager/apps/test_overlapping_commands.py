@@ -1,0 +1,112 @@
+"""The record of who is changing an app, and how a start or restart ends."""
+
+import asyncio
+from pathlib import Path
+
+from manager.state.app_operations import COLUMNS, TABLE, Rule, record_of
+from shoal.model.api.apps.probes import Probe, ProbeOutcome
+from shoal.model.apps.operations import OperationKind
+from shoal.model.ingress.routes import urls_of
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
+from tests.unit.manager.apps.rollout.test_server_errors import serve, site
+from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, states, stop
+
+MANUAL = Path(__file__).parents[4] / "docs/reference/apps.md"
+
+
+def test_manual_prints_the_table_of_admission() -> None:
+    manual = MANUAL.read_text()
+    for activity, rules in TABLE.items():
+        cells = (
+            "waits" if rule is Rule.REFUSED and OperationKind.AUTOMATIC in kinds else rule
+            for rule, kinds in zip(rules, COLUMNS, strict=True)
+        )
+        assert f"\n| {' | '.join((activity, *cells))} |\n" in manual
+
+
+async def _together(*commands):
+    async with asyncio.TaskGroup() as group:
+        return [group.create_task(command) for command in commands]
+
+
+def _orders(shop: AppCluster) -> list:
+    return [own for own in record_of(shop.memory, APP).running if own.order]
+
+
+@simulated
+async def test_many_restarts_of_different_services_run_side_by_side(shop) -> None:
+    names = [f"worker{number}" for number in range(10)]
+    await shop.deploy(project(**dict.fromkeys(names, "worker")))
+    before = {name: shop.running(name) for name in names}
+    tasks = await _together(*(restart(shop, name) for name in names))
+    assert [task.result().summary for task in tasks] == [f"Restarted shop/{n}" for n in names]
+    assert all(shop.running(name) not in ([], before[name]) for name in names)
+    assert not _orders(shop)
+
+
+@simulated
+async def test_start_goes_on_without_the_service_that_a_later_stop_names(shop) -> None:
+    await shop.deploy(project(db="slow", web=after("web", "db"), worker=after("worker", "db")))
+    await stop(shop)
+
+    async def later():
+        await asyncio.sleep(1)
+        return await stop(shop, "worker")
+
+    started, stopped = await _together(start(shop), later())
+    assert stopped.result().succeeded
+    assert "service worker is left to a later stop" in started.result().summary
+    assert states(shop) == {"db": "running", "web": "running", "worker": "stopped"}
+
+
+def _answer_500(shop: AppCluster) -> None:
+    async def probe(service):
+        await asyncio.sleep(0.02)
+        outcome = ProbeOutcome.DOUBTFUL
+        return [
+            Probe(address=url, host="m1", outcome=outcome, detail="500 x", status=500)
+            for url in urls_of(service.spec)
+        ]
+
+    shop.manager.outside.probe_service = probe
+
+
+@simulated
+async def test_start_fails_until_the_url_works_as_before_the_stop(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    working = shop.manager.outside.probe_service
+    assert (await stop(shop)).succeeded
+    _answer_500(shop)
+    for _ in range(2):
+        verdict = await start(shop)
+        assert not verdict.succeeded
+        assert "https://shop.test: 500 x" in verdict.failures[0].message
+    shop.manager.outside.probe_service = working
+    assert (await start(shop)).succeeded
+    _answer_500(shop)
+    assert (await restart(shop)).succeeded, "these errors have begun by themselves"
+
+
+@simulated
+async def test_restart_of_a_backend_fails_if_it_breaks_its_clients_url(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+
+    async def breaking():
+        await asyncio.sleep(0.5)
+        _answer_500(shop)
+
+    restarted, _ = await _together(restart(shop, "api"), breaking())
+    assert restarted.result().summary == "the restart of shop/api has failed: web failed"
+
+
+@simulated
+async def test_start_of_a_reduced_app_does_not_fail_for_its_urls(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    await stop(shop)
+    _answer_500(shop)
+    assert (await start(shop, "web")).succeeded
+    assert (await scale(shop, api=0)).succeeded
+    assert (await start(shop)).succeeded
