@@ -176,7 +176,7 @@ def admitting_rollout(view: View, rollout: AppRollout, kind: OperationKind) -> C
     )
     record = admitted(view, rollout.app, wanted)
     if rollout.starts or not rollout.stopped:  # its own check decides about the URLs
-        record = replace(record, working_urls=())
+        record = replace(record, working_urls=(), served_urls=())
     return put(view, record)
 
 

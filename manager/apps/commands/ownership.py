@@ -1,12 +1,13 @@
 """Keeps a start, restart, stop or removal in its app's record, and fences its writes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 
 from msgspec.structs import replace
 
+from manager.apps.rollout.working_urls import expected_now
 from manager.operations.operations import Operations
 from manager.state.app_operations import MAX_OPERATIONS, admitted, operation_of, record_of
 from manager.state.caller_rights import account_of, lost_access
@@ -50,6 +51,7 @@ class Ownership:
     def __init__(
         self, operations: Operations, app: str, wanted: Operation, *, is_admitted: bool = False
     ) -> None:
+        self._operations = operations
         self._writer = operations.writer
         self._view = operations.memory
         self._app = app
@@ -98,22 +100,29 @@ class Ownership:
 
         await self._write(decide)
 
-    async def expect_urls(self, urls: Collection[str]) -> None:
-        """Note URLs that must work again once all of the app runs."""
+    async def note_urls(self) -> None:
+        """Note the URLs that work now. They must do so again once all of the app runs."""
+        found = await expected_now(self._operations, self._app)
 
         def decide() -> Group:
             self.check_current()
             record = record_of(self._view, self._app)
-            known = tuple(sorted({*record.working_urls, *urls}))
-            return self._storing(replace(record, working_urls=known))
+            urls = tuple(sorted(found.urls.union(record.working_urls)))
+            served = tuple(sorted(found.served.union(record.served_urls)))
+            return self._storing(replace(record, working_urls=urls, served_urls=served))
 
         await self._write(decide)
 
     async def forget_urls(self) -> None:
-        """Note that the app works again."""
-        await self._write(
-            lambda: self._storing(replace(record_of(self._view, self._app), working_urls=()))
-        )
+        """Note that the app works again, unless another command has begun to change it."""
+
+        def decide() -> Group:
+            record = record_of(self._view, self._app)
+            if any(own.order and own.uid != self._seen.uid for own in record.running):
+                return Group(())
+            return self._storing(replace(record, working_urls=(), served_urls=()))
+
+        await self._write(decide)
 
     def _storing(self, record: AppOperations) -> Group:
         is_new = record != record_of(self._view, self._app)

@@ -169,6 +169,7 @@ class AppRemover:
     async def remove(self) -> AppRemoval:
         """Remove the app, and return what was removed and what was kept."""
         removal, operations = await self.plan(), self._operations
+        removed = {service.id for service in self._memory.services_of_app(self._app)}
         if clients := self._clients():
             stop = Stop(operations, self._clock, self._app, clients, timedelta(), removes=True)
             await stop.run(self._log_failure)
@@ -186,7 +187,6 @@ class AppRemover:
             )
         # This aborts a deploy in progress.
         await operations.writer.write(partial(self._history_deletion, volumes))
-        removed: set[ServiceID] = set()
         while batch := await operations.writer.write(self._service_deletion):
             removed.update(batch)
         for item in self._removable(volumes):

@@ -32,7 +32,6 @@ from manager.apps.rollout.reporting.progress import (
 from manager.apps.rollout.reporting.wording import progress_of
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.states import Rollout, first_states
-from manager.apps.rollout.working_urls import urls_working_now
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.verdict.policy import DEPLOY, FOLLOW, START, Policy
 from manager.apps.verdict.watcher import Watcher
@@ -158,9 +157,7 @@ class Start:
         try:
             async with ownership.held():
                 if self._kind is OperationKind.RESTART:
-                    await ownership.expect_urls(
-                        await urls_working_now(self._operations, self._app)
-                    )
+                    await ownership.note_urls()
                 self._plan(ownership)  # an earlier command may have written until now
                 await self._carry_out(ProgressLines(send))
         except Unavailable as failure:

@@ -17,6 +17,7 @@ from shoal.model.api.apps.deploys import ServiceFailure
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout, OwedUrls
 
 
 async def unanswered(
@@ -34,7 +35,10 @@ async def unanswered(
     services, record = view.services_of_app(app), record_of(view, app)
     is_alone = len(list(activities(view, app))) == 1
     is_whole = is_alone and not any(_is_turned_off(view, service) for service in services)
-    urls = set(record.working_urls if is_whole else ())
+    rollout = view.keyed(AppRollout, app)
+    owed = rollout.owed_urls if rollout is not None else OwedUrls()
+    urls = {*record.working_urls, *owed.working} if is_whole else set()
+    served = urls.intersection((*record.served_urls, *owed.served))
     probed = [
         service
         for service in services
@@ -44,7 +48,8 @@ async def unanswered(
     began, is_named = monotonic(), False
     with first_error():
         async with asyncio.TaskGroup() as tasks:
-            check = tasks.create_task(silent_services(operations, probed, urls), name="probes")
+            probes = silent_services(operations, probed, urls, served)
+            check = tasks.create_task(probes, name="response check")
             while not (await asyncio.wait([check], timeout=POLL_SECONDS))[0]:
                 await operations.barrier.wait()  # a partition fails probes too
                 ownership.check_current()

@@ -12,7 +12,6 @@ from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
-from manager.apps.rollout.working_urls import urls_working_now
 from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
@@ -110,9 +109,7 @@ class Stop:
 
     async def _carry_out(self, send: Send) -> None:
         if self._kind is OperationKind.STOP:
-            await self._ownership.expect_urls(
-                await urls_working_now(self._operations, self._app)
-            )
+            await self._ownership.note_urls()
         while self._waiting or self._deadlines:
             await self._advance(send)
         await self._operations.writer.write(self._release_networks)

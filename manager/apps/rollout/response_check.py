@@ -258,7 +258,10 @@ class ResponseCheck(LocalCluster):
 
 
 async def silent_services(
-    operations: Operations, services: Sequence[Service], working_urls: Iterable[str] = ()
+    operations: Operations,
+    services: Sequence[Service],
+    working_urls: Iterable[str] = (),
+    served_urls: Iterable[str] = (),
 ) -> tuple[list[ServiceFailure], list[str]]:
     """Check services outside of a rollout; return the failures and the warnings.
 
@@ -271,7 +274,8 @@ async def silent_services(
         if not _excuse(view, service)
     ]
     cluster = LocalCluster(operations)
-    expected = Expected(judged_urls(services).intersection(working_urls))
+    judged = judged_urls(services)
+    expected = Expected(judged.intersection(working_urls), judged.intersection(served_urls))
     failures = await await_answers(cluster, statuses, shown, DEFAULT_SECONDS, {}, 0, expected)
     warnings = [line for line in shown.lines.values() if isinstance(line, str)]
     return [replace(f, outcome="") for f in failures], warnings  # their ports are unchanged

@@ -101,6 +101,13 @@ async def urls_working_now(operations: Operations, app: str) -> tuple[str, ...]:
     return tuple(sorted(working_urls(await _quick_probes(operations, app))))
 
 
+async def expected_now(operations: Operations, app: str) -> Expected:
+    """Like `urls_working_now`, with the URLs that serve a page."""
+    probes = await _quick_probes(operations, app)
+    working = frozenset(working_urls(probes))
+    return Expected(working, working & {p.address for p in probes if serves_page(p.status)})
+
+
 async def urls_still_broken(operations: Operations, app: str) -> list[str]:
     """Return the URLs that a rollout has broken, and that answer with errors now."""
     view = operations.memory

@@ -70,6 +70,7 @@ class AppOperations(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         number: rises with each admission, so that two of them never miss each other.
         working_urls: those that worked before a stop or restart, until they work again.
+        served_urls: those of them that responded with 2xx or 3xx.
     """
 
     table = "app-operations"
@@ -77,6 +78,7 @@ class AppOperations(KeyedObject, frozen=True, kw_only=True, gc=False):
     number: int = 0
     running: tuple[Operation, ...] = ()
     working_urls: tuple[str, ...] = ()
+    served_urls: tuple[str, ...] = ()
 
     @property
     def app(self) -> str:

@@ -151,7 +151,8 @@ def _wrong_end(story: Story, accepted: list[Command]) -> Iterator[str]:
         yield f"the site gives {replies[-1:]}"
     release = [command for command in accepted if command.verb in ("deploy", "rollback")][-1]
     webs = {run.program.release for run in story.runs_of("web") if run.runs_at(story.ended)}
-    if running and release.exit_code == 0 and webs != {release.file["web"].release}:
+    file = release.file or FIRST  # a rollback that a setting has joined names no version
+    if running and release.exit_code == 0 and webs != {file["web"].release}:
         yield f"after `{release}`, web has the releases {sorted(webs)}"
     schema = story.volumes[-1].schema_at(story.ended)
     if last.verb == "deploy" and schema < last.file["migrate"].release:

@@ -110,3 +110,13 @@ async def test_start_of_a_reduced_app_does_not_fail_for_its_urls(shop) -> None:
     assert (await start(shop, "web")).succeeded
     assert (await scale(shop, api=0)).succeeded
     assert (await start(shop)).succeeded
+
+
+@simulated
+async def test_restart_fails_while_a_deploy_has_left_the_url_broken(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    assert not (await shop.deploy(site("500"))).succeeded
+    assert not (await restart(shop)).succeeded
+    assert (await shop.rollback()).succeeded
+    assert (await restart(shop)).succeeded
