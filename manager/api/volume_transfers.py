@@ -25,9 +25,9 @@ from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, VolumeHold
-from shoal.model.apps.operations import OperationKind
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument
+from shoal.model.rollouts import OperationKind
 
 
 class VolumeTransferHandlers:

@@ -38,7 +38,6 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
-from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import (
@@ -95,7 +94,13 @@ from shoal.model.objects import (
 from shoal.model.problems.alerts import AlertSilence
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
-from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
+from shoal.model.rollouts import (
+    AppOperations,
+    AppRollout,
+    RolloutCheck,
+    RolloutTimers,
+    VersionFailure,
+)
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.states import UpdateState

@@ -14,7 +14,6 @@ from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import AppUser
 from shoal.model.apps.image_checks import DailyImageCheck
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import ScheduledUpdates
@@ -27,7 +26,7 @@ from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout, VersionFailure
+from shoal.model.rollouts import AppOperations, AppRollout, VersionFailure
 
 
 def has_autoscaling(view: View) -> bool:

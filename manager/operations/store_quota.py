@@ -24,7 +24,6 @@ from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.backup_or_restore import DataWork
 from shoal.model.apps.change_order import KeptNetworks, RolloutOrder
 from shoal.model.apps.first_starts import FirstStarts, Migrations
-from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.records import AppEdits, FileImageEdits, VersionNote
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.updates import RemovedImages
@@ -36,7 +35,13 @@ from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import NO_ROOM_CODE, ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.problems.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
-from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
+from shoal.model.rollouts import (
+    AppOperations,
+    AppRollout,
+    RolloutCheck,
+    RolloutTimers,
+    VersionFailure,
+)
 
 _log = structlog.get_logger(__name__)
 

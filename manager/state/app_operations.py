@@ -15,10 +15,9 @@ from manager.state.keyed_changes import put
 from manager.state.lifecycle.restores import is_replacing_data, running_restore
 from manager.state.view import View, is_stopped
 from shoal.model.api.volume_backups import app_command
-from shoal.model.apps.operations import AppOperations, Operation, OperationKind
 from shoal.model.changes import Change
 from shoal.model.errors import Conflict
-from shoal.model.rollouts import UNWRITTEN, AppRollout
+from shoal.model.rollouts import UNWRITTEN, AppOperations, AppRollout, Operation, OperationKind
 
 MAX_OPERATIONS = 50
 

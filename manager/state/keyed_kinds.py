@@ -41,7 +41,6 @@ from shoal.model.apps.listening_ports import ListeningPorts
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.one_shot import ServiceUptime
-from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import (
@@ -116,7 +115,13 @@ from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
-from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers, VersionFailure
+from shoal.model.rollouts import (
+    AppOperations,
+    AppRollout,
+    RolloutCheck,
+    RolloutTimers,
+    VersionFailure,
+)
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
 from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.services.reserved_nodes import ReservedNode

@@ -6,10 +6,10 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
-from manager.apps.commands.ownership import BEAT_SECONDS, Ownership
 from manager.apps.commands.restart_scope import RestartScope
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
+from manager.apps.rollout.lifecycle.ownership import BEAT_SECONDS, Ownership
 from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
 from manager.state.app_operations import operation_of, record_of
@@ -19,9 +19,14 @@ from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DeployEvent
-from shoal.model.apps.operations import AppOperations, LifecycleOrder, Operation, OperationKind
 from shoal.model.changes import Change
 from shoal.model.errors import NotFound
+from shoal.model.rollouts import (
+    AppOperations,
+    LifecycleOrder,
+    Operation,
+    OperationKind,
+)
 
 _log = structlog.get_logger(__name__)
 

@@ -11,10 +11,8 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.canaries import running_canary
 from manager.apps.commands.deployer import Deployer
-from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.single_changes import Decide, SingleChanges
-from manager.apps.commands.start_writer import StartWriter
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.files.admin_only_stand_ins import withheld_variables
 from manager.apps.history.history_store import read_history
@@ -28,6 +26,8 @@ from manager.apps.intents.kinds import Fix
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.values import restored_spec
 from manager.apps.rollout.following import Follower
+from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
+from manager.apps.rollout.lifecycle.start_writer import StartWriter
 from manager.apps.rollout.reporting.progress import POLL_SECONDS
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.apps.services.service_specs import resolved
@@ -43,7 +43,6 @@ from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.api.apps.services import ServiceChange
 from shoal.model.api.apps.settings import SecretsChange
-from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import AppVersion, app_of, short_name
@@ -51,7 +50,7 @@ from shoal.model.changes import Update
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, Phase, StepState
+from shoal.model.rollouts import AppRollout, OperationKind, Phase, StepState
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why, parse_cause

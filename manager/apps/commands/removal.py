@@ -40,7 +40,6 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps.deploys import AppRemoval, DeployEvent, RemovalWait
 from shoal.model.apps.first_starts import Migrations
-from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.updates import RemovedImages
@@ -51,6 +50,7 @@ from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.rollouts import OperationKind
 from shoal.model.services.dockerenv import AppDockerenv
 
 STOP_SECONDS = 30.0

@@ -13,15 +13,15 @@ from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.api_views.first_starts import interruption_warnings
 from manager.apps.commands.ended_choice import EndedChoice, choose_ended
-from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.commands.restart_scope import RestartScope
-from manager.apps.commands.start_check import unanswered
-from manager.apps.commands.start_writer import StartWriter
 from manager.apps.history.history_store import read_history
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.first_starts import not_ready, overdue_failures
+from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
+from manager.apps.rollout.lifecycle.start_check import unanswered
+from manager.apps.rollout.lifecycle.start_writer import StartWriter
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.reporting.progress import (
     POLL_SECONDS,
@@ -46,7 +46,6 @@ from manager.store.tables import tables_of
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
-from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
@@ -54,7 +53,7 @@ from shoal.model.defaults import is_job
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Phase, StepState
+from shoal.model.rollouts import OperationKind, Phase, StepState
 from shoal.model.sidecars import owner_names
 
 _NAMED = 5

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
-from manager.apps.commands.ownership import Ownership, new_operation, taken_over
 from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.verdict.waits import QUIET, wait_for_stop
@@ -27,13 +27,13 @@ from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.lifecycle import is_one_off
-from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
+from shoal.model.rollouts import OperationKind
 
 _NAMED = 5
 _LOOK_SECONDS = KEEP_ALIVE_SECONDS / 4

@@ -5,8 +5,7 @@ from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.app_operations import obstacle_to
 from manager.state.lifecycle.begun_migrations import has_slow_start
 from manager.state.view import View, is_stopped
-from shoal.model.apps.operations import OperationKind
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, OperationKind
 
 
 def why_busy(view: View, app: str, *, is_scheduled: bool) -> str:

@@ -5,10 +5,10 @@ from manager.state.app_operations import obstacle_to
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.api.problems import OF_GIT
-from shoal.model.apps.operations import OperationKind
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
+from shoal.model.rollouts import OperationKind
 
 HIDDEN = "hidden from viewers, because it is a deploy from git"
 """What viewers get in place of the reason and the output of a failed deploy from git.

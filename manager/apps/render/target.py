@@ -9,7 +9,7 @@ from manager.apps.history.releases import Specs
 from manager.apps.history.source_history import Sources
 from manager.apps.intents.kinds import Deploy, Edit, Fix, Intent, Rollback, Scale, UpdateImages
 from manager.apps.services.shared_objects import Payloads
-from shoal.model.apps.operations import OperationKind
+from shoal.model.rollouts import OperationKind
 
 
 class Prepared(Struct, frozen=True):

@@ -29,13 +29,12 @@ from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.change_order import RolloutOrder
-from shoal.model.apps.operations import AppOperations
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, Unavailable
 from shoal.model.objects import KeyedObject, Service
-from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutTimers
+from shoal.model.rollouts import AppOperations, AppRollout, Phase, RolloutCheck, RolloutTimers
 from shoal.model.spec.service import ServiceSpec
 
 

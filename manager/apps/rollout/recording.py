@@ -26,12 +26,11 @@ from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.apps.backup_or_restore import DataWork, Stage
 from shoal.model.apps.change_order import RolloutOrder, StepOrder
-from shoal.model.apps.operations import OperationKind
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.changes import Change, Update
 from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.routes import certificate_names
-from shoal.model.rollouts import AppRollout, StoredStep
+from shoal.model.rollouts import AppRollout, OperationKind, StoredStep
 
 _KEPT_REQUESTS = 10
 

@@ -28,13 +28,13 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.backup_or_restore import Stage
-from shoal.model.apps.operations import OperationKind
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.objects import Service
+from shoal.model.rollouts import OperationKind
 from shoal.model.stored_causes import Why
 
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 from manager.state.app_operations import COLUMNS, TABLE, Rule, record_of
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
-from shoal.model.apps.operations import OperationKind
 from shoal.model.ingress.routes import urls_of
+from shoal.model.rollouts import OperationKind
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
 from tests.unit.manager.apps.rollout.test_server_errors import serve, site
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, states, stop

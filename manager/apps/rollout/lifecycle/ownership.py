@@ -16,9 +16,14 @@ from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.apps.operations import AppOperations, LifecycleOrder, Operation, OperationKind
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, Conflict, Unavailable
+from shoal.model.rollouts import (
+    AppOperations,
+    LifecycleOrder,
+    Operation,
+    OperationKind,
+)
 
 BEAT_SECONDS = 4.0
 

@@ -4,8 +4,8 @@ from collections.abc import Container
 
 from typing_extensions import override
 
-from manager.apps.commands.ownership import Ownership
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.rollout.lifecycle.ownership import Ownership
 from manager.apps.rollout.scaling import was_written
 from manager.apps.rollout.service_stops import starting_again
 from manager.apps.rollout.spec_writer import SpecWriter, restarted

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Collection
 
-from manager.apps.commands.ownership import Ownership
+from manager.apps.rollout.lifecycle.ownership import Ownership
 from manager.apps.rollout.reporting.progress import POLL_SECONDS, ProgressLines
 from manager.apps.rollout.response_check import silent_services
 from manager.apps.verdict.waits import QUIET
