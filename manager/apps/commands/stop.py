@@ -15,6 +15,7 @@ from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
+from manager.orchestration.services.cron_jobs import run_start
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.app_operations import check_admitted
 from manager.state.kept_networks import is_kept_in_vain
@@ -30,6 +31,7 @@ from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.changes import Change, Group, Update
+from shoal.model.defaults import is_periodic
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
@@ -173,6 +175,13 @@ class Stop:
         if is_stopped(self._memory, service) and not kept:
             return ()
         self._has_changed = True
+        if (
+            is_periodic(service.spec)
+            and service.job_status
+            and run_start(self._memory, service)
+        ):
+            given_up = replace(service.job_status, last_execution=None)  # no start repeats it
+            service = replace(service, job_status=given_up)
         return *stopping(self._memory, service, self._clock.now()), *kept
 
     def _release_networks(self) -> tuple[Group, None]:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.backup.cluster_restore.anonymous_volumes import claim_missing
 from manager.backup.volumes.status import backup_status
+from manager.operations.services import ServiceUpdate
 from manager.orchestration.scheduler.volume_nodes import lost_disk
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
@@ -303,7 +304,14 @@ async def test_deployer_needs_both_apps_and_no_privileged_or_foreign_service(app
     with deployer():
         assert not (await apps.restore("blog", from_app="shop")).error
         await apps.begin_restore("blog", from_app="shop")
-    await apps.deploy(app_with("db", cap_add=["SYS_ADMIN"]), "blog")
+    with pytest.raises(Conflict, match="a restore of app blog is running.*--cancel"):
+        await apps.deploy(app_with("db", cap_add=["SYS_ADMIN"]), "blog")
+    (service,) = apps.memory.services_of_app("blog")  # the Engine API is not refused
+    template = service.spec.task_template
+    container = replace(template.container_spec, capability_add=("CAP_SYS_ADMIN",))
+    spec = replace(service.spec, task_template=replace(template, container_spec=container))
+    request = ServiceUpdate(spec=spec, version=service.version)
+    await apps.manager.operations.services.update(service.id, request)
     assert "SYS_ADMIN: that needs the role admin" in (await apps.restored("blog")).error
     with deployer(), pytest.raises(PermissionDenied, match="SYS_ADMIN"):
         await apps.restore("blog", from_app="shop")

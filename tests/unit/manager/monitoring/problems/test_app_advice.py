@@ -175,6 +175,7 @@ async def test_hung_run_of_a_cron_job_ends_with_a_stop_and_a_start(shop):
     assert first.command == "shoal app stop shop/mail && shoal app start shop/mail"
     await stop(shop, "mail")
     await start(shop, "mail")
+    await asyncio.sleep(5)
     assert "cron-run/shop_mail" not in problems(shop)
 
 
