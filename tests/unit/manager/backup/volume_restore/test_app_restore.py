@@ -304,7 +304,7 @@ async def test_deployer_needs_both_apps_and_no_privileged_or_foreign_service(app
     with deployer():
         assert not (await apps.restore("blog", from_app="shop")).error
         await apps.begin_restore("blog", from_app="shop")
-    with pytest.raises(Conflict, match="a restore of app blog is running.*--cancel"):
+    with pytest.raises(Conflict, match=r"a restore of app blog is running.*--cancel"):
         await apps.deploy(app_with("db", cap_add=["SYS_ADMIN"]), "blog")
     (service,) = apps.memory.services_of_app("blog")  # the Engine API is not refused
     template = service.spec.task_template
