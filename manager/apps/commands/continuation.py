@@ -20,7 +20,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.changes import Change
-from shoal.model.errors import NotFound
+from shoal.model.errors import ClusterError
 from shoal.model.rollouts import (
     AppOperations,
     LifecycleOrder,
@@ -78,7 +78,7 @@ class Continuation:
         with acting_as(order.caller):
             try:
                 work = self._work(app, own.kind, order)
-            except NotFound as error:
+            except ClusterError as error:  # a service or the caller's account is gone
                 _log.info("command not continued", app=app, reason=str(error))
                 await ownership.end()
             else:

@@ -37,7 +37,8 @@ from manager.apps.verdict.policy import DEPLOY, FOLLOW, START, Policy
 from manager.apps.verdict.watcher import Watcher
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
-from manager.orchestration.tasks.readiness import readiness_of
+from manager.orchestration.tasks.readiness import readiness_of, update_state
+from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.state.app_operations import check_admitted
 from manager.state.lifecycle.role_table import command_for
 from manager.state.replicas import is_asleep
@@ -186,7 +187,11 @@ class Start:
         """Whether another command has written the service, or is going to."""
         step, service = self._steps[name], self._memory.service_named(name)
         is_own = step.action is Action.KEEP or name in self._writer.written
-        is_changed = service is not None and not is_same_spec(service.spec, step.spec)
+        is_changed = (
+            service is not None
+            and not is_same_spec(service.spec, step.spec)
+            and update_state(service) not in ROLLBACK_STATES  # that is its own failure
+        )
         return name in self._ownership.lost or is_changed or not is_own
 
     def _undone(self) -> dict[str, OperationKind]:

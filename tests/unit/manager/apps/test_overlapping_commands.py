@@ -3,8 +3,11 @@
 import asyncio
 from pathlib import Path
 
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.fixes import Fixes
 from manager.state.app_operations import COLUMNS, TABLE, Rule, record_of
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.services import ServiceChange
 from shoal.model.ingress.routes import urls_of
 from shoal.model.rollouts import OperationKind
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
@@ -120,3 +123,16 @@ async def test_restart_fails_while_a_deploy_has_left_the_url_broken(shop) -> Non
     assert not (await restart(shop)).succeeded
     assert (await shop.rollback()).succeeded
     assert (await restart(shop)).succeeded
+
+
+@simulated
+async def test_start_fails_if_it_rolls_back_a_change_of_the_stopped_service(shop) -> None:
+    await shop.deploy(project(web="web"))
+    await stop(shop)
+    manager = shop.manager
+    deployer = Deployer(manager.operations, manager.clock, manager.backend.ask_agent)
+    fixes = Fixes(manager.operations, manager.clock, deployer, [shop.service("web")])
+    await fixes.change(ServiceChange(image="crash"))
+    await asyncio.sleep(5)
+    verdict = await start(shop)
+    assert (verdict.succeeded, shop.images()) == (False, {"web": "web"})
