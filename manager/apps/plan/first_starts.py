@@ -10,8 +10,7 @@ from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart
 from shoal.model.apps.versions import AppVersion
-from shoal.model.defaults import image_content, job_schedule, update_rule
-from shoal.model.states import FailureAction
+from shoal.model.defaults import image_content, job_schedule
 
 
 def with_first_starts(view: View, target: Target, plan: DeployPlan) -> DeployPlan:
@@ -24,11 +23,8 @@ def with_first_starts(view: View, target: Target, plan: DeployPlan) -> DeployPla
         for step in plan.services
         if step.action is not Action.REMOVE and not job_schedule(step.spec)
     ]
-    strict = _asking_for_rollback(target, steps)
     starts = {step.spec.name: _first_start(view, target, step) for step in steps}
-    found = {
-        n: start for n, start in starts.items() if start != FirstStart() and n not in strict
-    }
+    found = {name: start for name, start in starts.items() if start != FirstStart()}
     return replace(plan, first_starts=found)
 
 
@@ -53,23 +49,3 @@ def _is_newer_image(view: View, app: str, step: ServiceStep) -> bool:
             first.setdefault(image_content(spec), version.number)
     present = first.get(image_content(step.before.spec)) if step.before else None
     return present is not None and first.get(image_content(step.spec), 0) > present
-
-
-def _asking_for_rollback(target: Target, steps: list[ServiceStep]) -> set[str]:
-    """Return the updated services whose own `update_config` has `failure_action: rollback`.
-
-    Only the files tell that from the default of `shoal deploy`. With a deadline, the user has
-    also said when a slow start has failed.
-    """
-    from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
-
-    finder = UseFinder()
-    return {
-        step.spec.name
-        for step in steps
-        if step.action is Action.UPDATE and target.intent.swap is None
-        if (rule := update_rule(step.spec)).failure_action is FailureAction.ROLLBACK
-        and not rule.strict
-        if (source := target.sources.get(step.spec.name)) is not None
-        and finder.names_deploy_key(source, step.spec, ("failure_action",))
-    }

@@ -208,10 +208,9 @@ def test_limit_of_the_user_rolls_back_when_it_expires(labels, timeout):
 
 
 @pytest.mark.parametrize(
-    ("config", "rolls_back"),
-    [({"failure_action": "rollback"}, True), ({"failure_action": "pause"}, False), ({}, False)],
+    "config", [{"failure_action": "rollback"}, {"failure_action": "pause"}, {}]
 )
-def test_only_a_written_failure_action_rollback_comes_first(config, rolls_back):
+def test_no_failure_action_ends_a_first_start(config):
     async def deploy(shop, image):
         deploy = {"update_config": {"order": "start-first", **config}}
         text = json.dumps(with_data(web={"image": image, "deploy": deploy}))
@@ -225,7 +224,7 @@ def test_only_a_written_failure_action_rollback_comes_first(config, rolls_back):
     async def run(shop):
         await deploy(shop, "web")
         verdict = await deploy(shop, "migrating")
-        assert (verdict.failures[0].rolled_back, bool(shop.killed)) == (rolls_back, rolls_back)
+        assert (verdict.failures[0].rolled_back, shop.killed) == (False, [])
 
     run()
 
