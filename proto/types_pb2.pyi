@@ -1172,6 +1172,7 @@ class AssignedTask(_message.Message):
     NAMESPACE_OWNERS_FIELD_NUMBER: _builtins.int
     FILES_FROM_FIELD_NUMBER: _builtins.int
     AWAITED_PATHS_FIELD_NUMBER: _builtins.int
+    MIGRATION_WATCH_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     service_id: _builtins.str
     service_name: _builtins.str
@@ -1212,6 +1213,8 @@ class AssignedTask(_message.Message):
     def files_from(self) -> Global___FileSource: ...
     @_builtins.property
     def awaited_paths(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def migration_watch(self) -> Global___WatchedStart: ...
     def __init__(
         self,
         *,
@@ -1243,14 +1246,37 @@ class AssignedTask(_message.Message):
         namespace_owners: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
         files_from: Global___FileSource | None = ...,
         awaited_paths: _abc.Iterable[_builtins.str] | None = ...,
+        migration_watch: Global___WatchedStart | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "files_from", b"files_from", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["container", b"container", "files_from", b"files_from", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "migration_watch", b"migration_watch", "resources", b"resources", "routed_ports", b"routed_ports"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "awaited_paths", b"awaited_paths", "container", b"container", "desired_state", b"desired_state", "dockerenv", b"dockerenv", "drained", b"drained", "files_from", b"files_from", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attached", b"attached", "awaited_paths", b"awaited_paths", "container", b"container", "desired_state", b"desired_state", "dockerenv", b"dockerenv", "drained", b"drained", "files_from", b"files_from", "host_network", b"host_network", "id", b"id", "is_last", b"is_last", "is_spared", b"is_spared", "labels", b"labels", "local_restarts", b"local_restarts", "log_driver", b"log_driver", "may_start_slowly", b"may_start_slowly", "migration_watch", b"migration_watch", "name", b"name", "namespace_owners", b"namespace_owners", "networks", b"networks", "ports", b"ports", "registry_auth", b"registry_auth", "resources", b"resources", "restart_condition", b"restart_condition", "routed", b"routed", "routed_ports", b"routed_ports", "run_options", b"run_options", "service_id", b"service_id", "service_name", b"service_name", "slot", b"slot"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___AssignedTask: _TypeAlias = AssignedTask  # noqa: Y015
+
+@_typing.final
+class WatchedStart(_message.Message):
+    """A start that is protected only while its node sees signs of a migration."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SERVERS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def servers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    def __init__(
+        self,
+        *,
+        servers: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["servers", b"servers"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___WatchedStart: _TypeAlias = WatchedStart  # noqa: Y015
 
 @_typing.final
 class FileSource(_message.Message):

@@ -143,7 +143,12 @@ def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
         return status
     kind = parse_cause(reason).kind
     if parse_cause(status.message).kind is Why.WILL_RETRY:
-        if kind not in (Why.UNHEALTHY, Why.SLOW_START, *CLOSED_PORTS):
+        if kind not in (
+            Why.UNHEALTHY,
+            Why.SLOW_START,
+            Why.MIGRATES_BEFORE_CHECK,
+            *CLOSED_PORTS,
+        ):
             return status
         status = replace(status, message=status.state.api_name)  # the retry has succeeded
     if parse_cause(status.err).kind is Why.UNHEALTHY and kind is Why.CHECK_FAILED:

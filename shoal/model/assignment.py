@@ -88,6 +88,16 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     volumes: tuple[str, ...] = ()
 
 
+class WatchedStart(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """A start that is protected only while its node sees signs of a migration.
+
+    Attributes:
+        servers: the IP addresses of the app's other services that have data.
+    """
+
+    servers: tuple[str, ...] = ()
+
+
 class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """One task that this node has to run.
 
@@ -115,6 +125,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         dockerenv: a value of `shoal.model.services.dockerenv.Default`.
         files_from: only until the task runs.
         awaited_paths: the bind sources that have had data. The task waits while one is missing.
+        migration_watch: for a built image, only until the task runs.
     """
 
     id: TaskID
@@ -145,6 +156,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     dockerenv: str = ""
     files_from: FileSource | None = None
     awaited_paths: tuple[str, ...] = ()
+    migration_watch: WatchedStart | None = None
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

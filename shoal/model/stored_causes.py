@@ -35,6 +35,8 @@ class Why(Enum):
     UNHEALTHY = "unhealthy container"  # it keeps running, because it is spared
     CHECK_FAILED = "its last health check has failed"  # such a task's check has retries left
     SLOW_START = "not healthy yet; it keeps running, because it may be migrating data"
+    MIGRATES_BEFORE_CHECK = "not healthy yet, and may be migrating data: {detail}"
+    MIGRATES_BEFORE_PORT = "not listening yet, and may be migrating data: {detail}"
     STOPPED_UNHEALTHY = "dockerexec: unhealthy container"
     STOPPED_DAMAGED = "dockerexec: unhealthy container; {detail}"
     POST_START_FAILED = "post_start hook {detail}"
@@ -147,7 +149,11 @@ EXITS = (Why.EXITED, Why.EXITED_BECAUSE, Why.INTERRUPTED)
 ENDS_BY_HOST = (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME, Why.EXIT_CODE_LOST)
 HEALTH_FAILURES = (Why.UNHEALTHY, Why.STOPPED_UNHEALTHY)
 MISSING_IMAGES = (Why.NO_IMAGE_FOR_NOW, Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
-CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS, Why.NO_SIDECAR_YET)
+MIGRATION_SIGNS = (Why.MIGRATES_BEFORE_CHECK, Why.MIGRATES_BEFORE_PORT)
+CLOSED_PORTS = (
+    *(Why.NOT_LISTENING, Why.MIGRATES_BEFORE_PORT),
+    *(Why.OTHER_PORT, Why.OTHER_ADDRESS, Why.NO_SIDECAR_YET),
+)
 COPIES = (Why.IS_COPY, Why.MAY_BE_COPY)
 NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
 """Other tasks use the resources or IP addresses that a task needs."""

@@ -22,6 +22,7 @@ from agent.engine.records import MountPoint
 from agent.engine.tasks import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.tasks.crashed_tasks import CrashedTask
 from agent.engine.tasks.image_failures import ImageFailures
+from agent.engine.tasks.migration_watch import LOOK_SECONDS, MigrationWatch
 from agent.engine.tasks.port_wait import PortWait
 from agent.engine.tasks.slow_starts import SlowStarts
 from agent.engine.tasks.task_files import TaskFiles
@@ -177,21 +178,28 @@ class EngineController:
         await self._start_container(container)
         await self._post_start(container)
         ports = PortWait(self._routed_ports, partial(own_ports, self._engine, container))
+        migration = MigrationWatch(self._engine, container, self._latest_task)
         while _is_running(container):
             await self._check_owners(container)
             health = container.health
             if container.state.running and (health is None or health.status == "healthy"):
                 addresses = self.state().addresses
-                is_slow = self._latest_task().may_start_slowly
+                is_closed = parse_cause(ports.reason).kind is Why.NOT_LISTENING
+                sign = await migration.sign() if is_closed else ""
+                is_slow = self._latest_task().may_start_slowly or bool(sign)
                 if await ports.is_over(container, addresses, may_start_slowly=is_slow):
                     self._slow_starts.forget(self._task)
                     self._lacks_ports = ports.lacks_ports
                     return
-                report_delay(ports.reason)
+                report_delay(
+                    Why.MIGRATES_BEFORE_PORT(detail=sign).text if sign else ports.reason
+                )
                 await ports.pause()
                 continue
-            await self._check_first_health(container)
-            await self._next_change(container)
+            pause = LOOK_SECONDS if migration.is_on else None  # a look can miss a change
+            await self._check_first_health(container, migration)
+            if _is_running(container):
+                await self._next_change(container, pause)
         self._check_exit(container)
 
     async def _start_container(self, container: Container) -> None:
@@ -283,8 +291,11 @@ class EngineController:
         self._check_exit(container)
         return True
 
-    async def _check_first_health(self, container: Container) -> None:
+    async def _check_first_health(
+        self, container: Container, migration: MigrationWatch
+    ) -> None:
         """Fail an unhealthy starting task once its allowed start time has passed."""
+        sign = await migration.sign(is_urgent=_is_unhealthy(container))
         health = container.health
         started_at = container.state.started_at
         if health is not None and health.log and started_at and _is_unhealthy(container):
@@ -292,12 +303,15 @@ class EngineController:
                 report_delay(Why.SLOW_START().text)
                 return
             seconds = (health.log[-1].end - started_at).total_seconds()
-            if seconds >= self._slow_starts.allowed_seconds(self._task):
+            is_migrating = migration.spares(sign, started_at, health.log[-1].end)
+            if not is_migrating and seconds >= self._slow_starts.allowed_seconds(self._task):
                 if not self._is_spared(container):
                     self._slow_starts.failed(self._task, seconds)
                 await self._check_health(container)
                 return
-        report_delay(_delays(container))
+        report_delay(
+            Why.MIGRATES_BEFORE_CHECK(detail=sign).text if sign else _delays(container)
+        )
 
     async def _check_health(self, container: Container) -> None:
         """Stop an unhealthy container and fail its task.
@@ -320,9 +334,11 @@ class EngineController:
     def _is_spared(self, container: Container) -> bool:
         return self._crashes.spares_unhealthy(container) or self._latest_task().is_spared
 
-    async def _next_change(self, container: Container) -> None:
+    async def _next_change(self, container: Container, seconds: float | None = None) -> None:
         with suppress(TimeoutError):
-            async with asyncio.timeout(_SPARED_SECONDS if _is_unhealthy(container) else None):
+            async with asyncio.timeout(
+                _SPARED_SECONDS if _is_unhealthy(container) else seconds
+            ):
                 await self._owners.next_change(container)
 
     async def _post_start(self, container: Container) -> None:

@@ -14,12 +14,13 @@ from shoal.model.apps.listening_ports import lasting_ports
 from shoal.model.formats.addresses import host_and_port
 
 _LISTEN, _ACCEPTS_CONNECTIONS = "0A", "00010000"
+_ESTABLISHED = "01"
 _UNCONNECTED, _FIRST_EPHEMERAL_PORT, _INODE = "07", 32768, 9
 _OWN_DNS = IPv4Address("127.0.0.11")
 
 
 class Listener(msgspec.Struct, frozen=True):
-    """A listening TCP socket."""
+    """A listening TCP socket, or the other end of a connection."""
 
     address: IPv4Address | IPv6Address
     port: int
@@ -72,15 +73,28 @@ def server_ports(pids: Sequence[int]) -> list[int]:
         for row in servers
         if (listener := _listener(row[1])).address != _OWN_DNS
     }
-    links = (link for pid in (pids if ports else ()) for link in _open_files(pid))
+    links = (link for pid in (pids if ports else ()) for _, link in open_files(pid))
     return sorted({ports[link] for link in links if link in ports})
 
 
-def _open_files(pid: int) -> Iterator[str]:
+def own_tcp_sockets(pids: Sequence[int]) -> tuple[list[Listener], list[Listener]]:
+    """Return the listeners of a container's processes, and the peers of their connections."""
+    links = {link for pid in set(pids) for _, link in open_files(pid)}
+    rows = (row for table in ("tcp", "tcp6") for row in _rows(pids[0], table))
+    own = [row for row in rows if f"socket:[{row[_INODE]}]" in links]
+    return (
+        [_listener(row[1]) for row in own if row[3] == _LISTEN],
+        [_listener(row[2]) for row in own if row[3] == _ESTABLISHED],
+    )
+
+
+def open_files(pid: int) -> Iterator[tuple[str, str]]:
+    """Yield the link of each of a process's descriptors, with its target."""
     with suppress(FileNotFoundError, ProcessLookupError):  # the process has exited
         for descriptor in os.listdir(f"/proc/{pid}/fd"):
             with suppress(FileNotFoundError):  # it was closed
-                yield os.readlink(f"/proc/{pid}/fd/{descriptor}")
+                link = f"/proc/{pid}/fd/{descriptor}"
+                yield link, os.readlink(link)
 
 
 def _rows(pid: int, table: str) -> list[list[str]]:

@@ -35,9 +35,11 @@ def _first_start(view: View, target: Target, step: ServiceStep) -> FirstStart:
     is_changed = before is not None and image_content(before.spec) != image
     is_built = target.deploy is not None and step.spec.name in target.deploy.built
     goes_back = bool(target.restores) and not _is_newer_image(view, target.app.name, step)
-    may_migrate = (is_fresh or (is_changed and not goes_back)) and not is_built
+    new = (image,) if is_fresh or (is_changed and not goes_back) else ()
     return FirstStart(
-        has_new_data=is_fresh or bool(step.new_storage), images=(image,) if may_migrate else ()
+        has_new_data=is_fresh or bool(step.new_storage),
+        images=() if is_built else new,
+        built=new if is_built else (),
     )
 
 

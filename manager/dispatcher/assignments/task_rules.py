@@ -5,9 +5,10 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
-from manager.state.lifecycle.first_starts import may_start_slowly
+from manager.state.lifecycle.first_starts import may_start_slowly, needs_signs, started_service
 from manager.state.lifecycle.kept_files import handover_to, stored_paths
 from manager.state.lifecycle.local_restarts import local_restarts
+from manager.state.lifecycle.service_data import has_data
 from manager.state.lifecycle.unhealthy_tasks import is_spared
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStarts
@@ -15,7 +16,7 @@ from shoal.model.apps.members.unhealthy_members import UnhealthyMember
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.assignment import AssignedTask, Assignments, FileSource
+from shoal.model.assignment import AssignedTask, Assignments, FileSource, WatchedStart
 from shoal.model.changes import Event
 from shoal.model.defaults import restart_rule
 from shoal.model.ids import NodeID, ServiceID
@@ -64,6 +65,7 @@ class TaskRules:
             "is_spared": is_spared(view, task, app),
             "local_restarts": local_restarts(view, task, app),
             "may_start_slowly": may_start_slowly(view, task, app),
+            "migration_watch": _migration_watch(view, task),
         }
         return replace(assigned, **rules) if any(rules.values()) else assigned
 
@@ -73,6 +75,18 @@ class TaskRules:
                 return AppFacts()
             self._apps[app] = facts_of_app(view, app)
         return self._apps[app]
+
+
+def _migration_watch(view: View, task: Task) -> WatchedStart | None:
+    if task.status.state >= TaskState.RUNNING or not needs_signs(view, task):
+        return None
+    spec, addresses = task.service_spec, set[str]()
+    for service in view.services_of_app(app_of(spec.labels)):
+        if service.spec.name != started_service(spec) and has_data(view, service):
+            addresses.update(ip.addr for ip in service.endpoint.virtual_ips)
+            tasks = (other for other in view.tasks_of_service(service.id) if not other.ended)
+            addresses.update(a for t in tasks for net in t.networks for a in net.addresses)
+    return WatchedStart(servers=tuple(sorted(one.partition("/")[0] for one in addresses)))
 
 
 def _with_file_source(view: View, task: Task, assigned: AssignedTask) -> AssignedTask:

@@ -22,6 +22,7 @@ from shoal.model.states import TaskState
 from shoal.model.stored_causes import (
     EXITS,
     HEALTH_FAILURES,
+    MIGRATION_SIGNS,
     MISSING_IMAGES,
     NO_ROOM,
     StoredCause,
@@ -77,7 +78,7 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     if is_failing or stored.kind in (*HEALTH_FAILURES, Why.CHECK_FAILED, Why.SLOW_START):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
         return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
-    may_be_starting = stored.kind in (Why.NOT_LISTENING, Why.OTHER_PORT)
+    may_be_starting = stored.kind in (Why.NOT_LISTENING, Why.OTHER_PORT, *MIGRATION_SIGNS)
     may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
     if (not error or may_be_starting) and not task.ended:
         return None

@@ -55,8 +55,11 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for service in view.services_of_app(key) if _has_other_data(view, key) else ():
         spec = service.spec
         if not (is_temporary(spec.labels) or job_schedule(spec)):
-            images = {image_content(spec), *starts.get(spec.name, FirstStart()).images}
-            starts[spec.name] = FirstStart(has_new_data=True, images=tuple(sorted(images)))
+            earlier = starts.get(spec.name, FirstStart())
+            images = tuple(sorted({image_content(spec), *earlier.images}))
+            starts[spec.name] = FirstStart(
+                has_new_data=True, images=images, built=earlier.built
+            )
     for entry in finished_migrations(view, key):
         if (start := starts.get(entry.service)) is not None:
             finished = {**start.finished, entry.place: entry.image}
@@ -79,6 +82,7 @@ def entering(view: View, app: str, planned: Starts, now: datetime) -> tuple[Chan
         starts[name] = FirstStart(
             has_new_data=start.has_new_data or earlier.has_new_data,
             images=tuple(sorted(present.intersection(earlier.images).union(start.images))),
+            built=tuple(sorted(present.intersection(earlier.built).union(start.built))),
         )
     return _storing(view, app, starts, now)
 
@@ -182,8 +186,10 @@ def _still_open(
         elif (service := view.service_named(name)) is not None:
             if image_content(service.spec) not in start.images:
                 start = replace(start, images=())
+            if image_content(service.spec) not in start.built:
+                start = replace(start, built=())
             end = _proven_at(view, service, now)
-            if not (start.has_new_data or start.images):
+            if not (start.has_new_data or start.images or start.built):
                 continue
             if end is None or end > now:
                 starts[name] = start

@@ -18,7 +18,9 @@ from manager.state.lifecycle.first_starts import (
     is_silent_node,
     is_starting_slowly,
     may_start_slowly,
+    needs_signs,
     runs_awaited_job,
+    shows_signs,
     started_service,
     stored_migrations,
     tasks_with_canary,
@@ -148,6 +150,7 @@ def _with_task(view: View, entry: Migration) -> Migration | None:
             return _after_exit(view, entry, task)
         if task.wanted and not task.ended:
             is_working = awaits_readiness(task) or is_job(task.service_spec)
+            is_working &= shows_signs(task) or not needs_signs(view, task)
             return entry if entry.is_unconfirmed or is_working else None
     is_settled = entry.is_settled or _is_settled(view, entry)
     if entry.is_accepted and (is_settled or view.service_named(entry.service) is None):

@@ -2,7 +2,8 @@
 
 A killed import leaves a database that looks complete, and a rollback starts the old release on
 half-migrated data. So only an exit, or a limit that a user has set, fails such a task.
-A job that a service awaits counts as such a task for as long as it runs.
+A job that a service awaits counts as such a task for as long as it runs, and the task of a
+built image for as long as its node reports signs of a migration.
 
 `FirstStarts` says which tasks may do so. `begun_migrations` has what outlives them, and
 `migration_turns` which other tasks wait for them.
@@ -24,10 +25,10 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import CLOSED_PORTS, Why, parse_cause
+from shoal.model.stored_causes import CLOSED_PORTS, MIGRATION_SIGNS, Why, parse_cause
 from shoal.model.volumes.local_volumes import may_be_same
 
-_NOT_READY = (Why.SLOW_START, *CLOSED_PORTS)
+_NOT_READY = (Why.SLOW_START, *MIGRATION_SIGNS, *CLOSED_PORTS)
 
 
 def may_start_slowly(view: View, task: Task, app: AppFacts | None = None) -> bool:
@@ -47,6 +48,21 @@ def may_start_slowly(view: View, task: Task, app: AppFacts | None = None) -> boo
     return app.has_data if app is not None else app_has_data(view, app_of(spec.labels))
 
 
+def needs_signs(view: View, task: Task) -> bool:
+    """Whether the task has a newly built image, and no other reason to start slowly."""
+    spec = task.service_spec
+    start = first_start_of(view, spec)
+    if start is None or is_job(spec) or image_content(spec) not in start.built:
+        return False
+    if start.nodes and task.node_id not in start.nodes:
+        return False
+    return app_has_data(view, app_of(spec.labels)) and not may_start_slowly(view, task)
+
+
+def shows_signs(task: Task) -> bool:
+    return parse_cause(task.status.err).kind in MIGRATION_SIGNS
+
+
 def first_start_of(view: View, spec: ServiceSpec) -> FirstStart | None:
     record = view.keyed(FirstStarts, app_of(spec.labels))
     return record.services.get(started_service(spec)) if record is not None else None
@@ -59,7 +75,8 @@ def started_service(spec: ServiceSpec) -> str:
 
 def is_starting_slowly(view: View, task: Task) -> bool:
     """Whether such a task's program runs, and only its health check or port is awaited."""
-    return task.wanted and awaits_readiness(task) and may_start_slowly(view, task)
+    is_awaited = task.wanted and awaits_readiness(task)
+    return is_awaited and (shows_signs(task) or may_start_slowly(view, task))
 
 
 def awaits_readiness(task: Task) -> bool:

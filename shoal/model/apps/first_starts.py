@@ -19,12 +19,15 @@ class FirstStart(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False
         nodes: if any, it holds only on these. They were absent when the others got ready.
         finished: by `Migration.place`, the image with which a task has been ready there.
             Further tasks of that image have nothing left to migrate.
+        built: like `images`, those that a deploy has built. Their tasks count only while their
+            nodes see signs of a migration.
     """
 
     has_new_data: bool = False
     images: tuple[str, ...] = ()
     nodes: tuple[NodeID, ...] = ()
     finished: Mapping[str, str] = {}
+    built: tuple[str, ...] = ()
 
 
 class FirstStarts(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -158,6 +158,12 @@ RELEASED = {
     "its node could not start it: no progress": Why.STALLED(detail="no progress"),
     "ended": Why.ENDED(),
     "not healthy yet; it keeps running, because it may be migrating data": Why.SLOW_START(),
+    "not healthy yet, and may be migrating data: it has written to /data": (
+        Why.MIGRATES_BEFORE_CHECK(detail="it has written to /data")
+    ),
+    "not listening yet, and may be migrating data: it has written to /data": (
+        Why.MIGRATES_BEFORE_PORT(detail="it has written to /data")
+    ),
     "replacing all tasks at once": Why.AT_ONCE(),
     "stands by in case its successor fails": Why.STANDS_BY(),
     "exited with status 0 before the other replicas": Why.EXITED_BESIDE_OTHERS(),

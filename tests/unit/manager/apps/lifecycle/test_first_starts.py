@@ -19,14 +19,14 @@ from manager.state.keyed_changes import put
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.model.api.apps.deploys import UpdateRequest
-from shoal.model.apps.first_starts import FirstStarts
+from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.backups.volume_backups import AppRestore, RestoreState
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import Why
+from shoal.model.stored_causes import MIGRATION_SIGNS, Why
 from shoal.model.volumes.locations import AnonymousVolumes, NodeVolumes, VolumeReport
 from tests.unit.manager.apps.app_cluster import APP, after, content_of, project, simulated
 from tests.unit.manager.apps.canary_cluster import LOG_LINE, with_canaries
@@ -56,10 +56,14 @@ def with_data(db="db", **services):
     return document | {"volumes": {"data": {}, "other": {}}}
 
 
-def is_protected(shop, task):
+def assignment_of(shop, task):
     assigned = AssignedTask(id=task.id, service_id="", service_name="", name="")
     tasks = shop.rules.added_to(shop.memory, Assignments(tasks={task.id: assigned})).tasks
-    return tasks[task.id].may_start_slowly
+    return tasks[task.id]
+
+
+def is_protected(shop, task):
+    return assignment_of(shop, task).may_start_slowly
 
 
 def with_health_checks(shop):
@@ -225,6 +229,37 @@ def test_no_failure_action_ends_a_first_start(config):
         await deploy(shop, "web")
         verdict = await deploy(shop, "migrating")
         assert (verdict.failures[0].rolled_back, shop.killed) == (False, [])
+
+    run()
+
+
+@pytest.mark.parametrize("cause", MIGRATION_SIGNS)
+def test_built_image_is_protected_while_its_node_sees_signs(cause):
+    async def report(shop, task, error):
+        await shop.report(task, TaskStatus(state=TaskState.STARTING, err=error))
+        await asyncio.sleep(1)
+
+    @checked
+    async def run(shop):
+        await shop.deploy(with_data(web="web"))
+        command = shop.start(shop.deploy(with_data(web="hung"), images={"web": "hung"}))
+        await asyncio.sleep(5)
+        task = task_of_image(shop, "web", "hung")
+        [address, *_] = shop.service("db").endpoint.virtual_ips
+        assert address.addr.split("/")[0] in assignment_of(shop, task).migration_watch.servers
+        assert not is_protected(shop, task)
+        assert not shop.memory.all_keyed(Migrations)
+
+        await report(shop, task, cause(detail="it has written to /data").text)
+        assert "web is not ready" in (await command).summary
+        await asyncio.sleep(LONG)
+        assert (shop.images()["web"], shop.memory.task(task.id).wanted) == ("hung", True)
+        assert [entry.task for entry in shop.memory.keyed(Migrations, APP).begun] == [task.id]
+
+        await report(shop, task, Why.OTHER_ADDRESS("80", "only 127.0.0.1:80").text)
+        assert not shop.memory.all_keyed(Migrations)
+        await asyncio.sleep(60)
+        assert shop.images()["web"] == "web"
 
     run()
 
