@@ -9,8 +9,9 @@ from manager.state.view import View, is_stopped
 from shoal.model.autoscaling.records import KEPT_CHANGES, ScaleChange, ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.changes import Change, Update
-from shoal.model.defaults import replicas_of
+from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
 
 
 def effective_replicas(view: View, service: Service) -> int:
@@ -24,6 +25,12 @@ def effective_replicas(view: View, service: Service) -> int:
     if not (record.replicas or settings.min) and record.spec_version == service.spec_version:
         return 0
     return settings.awake(record.replicas)
+
+
+def has_no_replicas(spec: ServiceSpec) -> bool:
+    """Whether a spec has 0 replicas, and no autoscaling that would add some."""
+    is_fixed = mode_of(spec) is Mode.REPLICATED and active_scale_settings(spec) is None
+    return is_fixed and not replicas_of(spec)
 
 
 def is_asleep(view: View, service: Service) -> bool:

@@ -60,6 +60,8 @@ class Uses(Struct, frozen=True, kw_only=True):
         deploy_keys: the keys of its section `deploy`, with or without variables, and
             those of `update_config` in it.
         sets_replicas: it has `deploy.replicas` or `scale`.
+        sets_no_replicas: that number is 0.
+        in_replicas: those in `deploy` and `scale`.
     """
 
     environment: Mapping[str, Names] = field(default_factory=dict)
@@ -72,6 +74,8 @@ class Uses(Struct, frozen=True, kw_only=True):
     concealed: Names = frozenset()
     deploy_keys: Names = frozenset()
     sets_replicas: bool = False
+    sets_no_replicas: bool = False
+    in_replicas: Names = frozenset()
     image: ImageKeys = ImageKeys()
 
     @property
@@ -210,8 +214,14 @@ class _Tracer(SettingsReader):
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
             deploy_keys=_deploy_keys(service.get("deploy") or {}),
             sets_replicas="scale" in service or "replicas" in (service.get("deploy") or ()),
+            sets_no_replicas=_sets_no_replicas(service),
+            in_replicas=frozenset((*trace.get("deploy", ()), *trace.get("scale", ()))),
             image=_image_keys(service),
         )
+
+
+def _sets_no_replicas(service: Mapping[str, Any]) -> bool:
+    return str(service.get("scale", (service.get("deploy") or {}).get("replicas"))) == "0"
 
 
 def _deploy_keys(deploy: Mapping[str, Any]) -> Names:

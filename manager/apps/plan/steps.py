@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Dependency
 from manager.apps.services.service_specs import as_one_off, with_force_update
 from manager.orchestration.tasks.slots import compare_specs
+from manager.state.replicas import has_no_replicas
 from manager.state.view import View
 from shoal.model.apps.change_order import StepOrder
 from shoal.model.apps.scale import is_same_spec, with_scale_of
@@ -57,6 +58,23 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
             return True
         old, new = as_one_off(self.before.spec), as_one_off(self.spec)
         return old.mode != new.mode or not is_same_spec(old, new)
+
+    @property
+    def is_dropped(self) -> bool:
+        """Whether the step removes the service, or scales it to 0."""
+        if self.action is Action.UPDATE and self.before is not None:
+            return has_no_replicas(self.spec) and not has_no_replicas(self.before.spec)
+        return self.action is Action.REMOVE
+
+    @property
+    def is_added(self) -> bool:
+        """Whether the service is new, or the step scales it up from 0."""
+        if self.before is None:
+            return True
+        is_update = self.action is Action.UPDATE
+        return (
+            is_update and has_no_replicas(self.before.spec) and not has_no_replicas(self.spec)
+        )
 
     @property
     def spec_change(self) -> tuple[ServiceSpec | None, ServiceSpec | None]:

@@ -149,6 +149,7 @@ class VersionPlan:
                 for name, spec in self._specs.items()
                 if not self._keeps_release(spec)
             }
+            new |= dict.fromkeys(target.switched, version.number)
             release = {**release, **new}
             left = () if target.deploy else behind
             behind = tuple(name for name in left if name not in (*new, *target.removed))

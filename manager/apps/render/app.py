@@ -26,6 +26,7 @@ from manager.apps.render.rollbacks import revived_secret_notices
 from manager.apps.render.target import Target
 from manager.apps.render.unset_replicas import with_unset_replicas
 from manager.apps.render.values import with_values
+from manager.apps.render.zero_replicas import switched_by_files, switched_by_rollback
 from manager.apps.services.service_specs import has_open_replicas, named
 from manager.apps.services.spec_entries import container_of, secret_ids
 from manager.orchestration.tasks.readiness import PAUSED, update_state
@@ -58,9 +59,14 @@ def render(view: View, before: AppState, after: AppState, intent: Intent) -> Tar
     elif not isinstance(intent, Scale):
         target = with_values(view, before, after, target)
         target = with_domains(view, after.settings.domains, target)
+    if target.restores:
+        switched = switched_by_rollback(view, before, target)
+        after = replace(after, scale={**after.scale, **switched})
+        target = replace(target, switched=frozenset(switched))
     target = _with_scale(view, after, target)
     if isinstance(intent, Deploy | Edit):
         target = with_unset_replicas(view, before, target)
+        target = replace(target, switched=switched_by_files(before, target))
     if isinstance(intent, ChangeValues | ChangeDomains):
         target = _without_unchanged(view, after, target)
     elif target.restores:
@@ -143,7 +149,7 @@ def _with_unchanged_optional(view: View, state: AppState, target: Target) -> Tar
         spec.name
         for spec in named(view, state.history.live.values())
         if spec.name in wanted and is_same_spec(wanted[spec.name].spec, spec)
-    }
+    } - target.switched
     services = {
         name: replace(
             service,

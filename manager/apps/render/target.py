@@ -45,6 +45,7 @@ class Target(Struct, frozen=True, kw_only=True):
         own_payloads: by service, the secrets and configs that it keeps with other content than
             their names will have.
         confined: by service, the changes that deployers have prepared.
+        switched: the services whose files change their replicas from or to 0.
     """
 
     intent: Intent
@@ -61,6 +62,7 @@ class Target(Struct, frozen=True, kw_only=True):
     unattributed: Mapping[str, str] = field(default_factory=dict)
     own_payloads: Mapping[str, Payloads] = field(default_factory=dict)
     confined: Mapping[str, tuple[Prepared, ...]] = field(default_factory=dict)
+    switched: frozenset[str] = frozenset()
 
     @property
     def deploy(self) -> Deploy | None:

@@ -22,7 +22,7 @@ class StepOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
         awaits_removals: it is written after the dropped services that do not stay are gone.
             What a taker waits for is written before the services that have takers are gone.
         takers: it is dropped and in the way of these, so it is removed once they could begin.
-        stays: it is dropped, but removed only after the clients.
+        stays: it is dropped, but removed or scaled to 0 only after the clients.
         kept: the networks and aliases that its new spec drops, and that it keeps meanwhile.
         keeps_earlier: the rollout leaves out possible clients of what an earlier one has kept.
         cuts_off: the clients that lose it, because it goes first or cannot keep a network.

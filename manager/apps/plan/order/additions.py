@@ -77,12 +77,11 @@ class _Additions:
         self._adding = [step for step in change.steps.values() if self._adds_names(step)]
         self._callees: dict[str, set[str]] = {}
         self._drops_server = any(
-            step.action is Action.REMOVE and name in known.listening
-            for name, step in change.steps.items()
+            step.is_dropped and name in known.listening for name, step in change.steps.items()
         )
 
     def _adds_names(self, step: ServiceStep) -> bool:
-        if step.action is Action.REMOVE or is_job(step.spec):
+        if step.is_dropped or is_job(step.spec):
             return False
         present = self._present_spec(step)
         return present is None or bool(missing_in(present, _new_names(step)))
@@ -90,7 +89,7 @@ class _Additions:
     def _present_spec(self, step: ServiceStep) -> ServiceSpec | None:
         """A service is still new while an earlier deploy waits for its first task."""
         view, before = self._change.view, step.before
-        if before is None:
+        if before is None or step.is_added:
             return None
         tasks = readiness_of(view, before)
         has_worked = tasks.running or working_spec(view, before, entries_of(view, before))
@@ -104,7 +103,7 @@ class _Additions:
         )
         switching = list(dict.fromkeys((*(step.spec.name for step in in_use), *routed)))
         for name in switching:  # grows during the loop, by the services that these need
-            if self._steps[name].action in (Action.KEEP, Action.REMOVE):
+            if self._steps[name].action is Action.KEEP or self._steps[name].is_dropped:
                 continue
             for provider in list(self._needed_by(change.steps[name]))[:_MAX_PROVIDERS]:
                 if self._await(name, provider) and provider not in switching:

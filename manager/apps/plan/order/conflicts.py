@@ -41,8 +41,8 @@ class Conflicts:
         self._change = change
         self._known = known
         steps = change.steps.values()
-        self._dropped = [s.before for s in steps if s.before and s.action is Action.REMOVE]
-        self._remaining = [step for step in steps if step.action is not Action.REMOVE]
+        self._dropped = [s.before for s in steps if s.before and s.is_dropped]
+        self._remaining = [step for step in steps if not step.is_dropped]
 
     def of(self, dropped: ServiceStep) -> Iterator[tuple[str, str]]:
         """Yield the services in whose way a dropped one is, each with the reason."""
@@ -54,7 +54,8 @@ class Conflicts:
                 yield step.spec.name, why
 
     def _why(self, old: Service, storage: set[Storage], step: ServiceStep) -> str:
-        key, before = short_name(step.spec), step.before.spec if step.before else None
+        key = short_name(step.spec)
+        before = step.before.spec if step.before and not step.is_added else None
         if step.spec.name in self._known.crowded and self._takes_room(old):
             return f"{key} needs its room"
         if step.action is Action.KEEP:

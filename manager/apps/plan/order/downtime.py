@@ -51,7 +51,7 @@ def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceSte
     """Whether it matters to the order or the forecast if a service listens on a port."""
     if not change.running(step):
         return False
-    if known.stops_app or step.action in (Action.REMOVE, Action.RECREATE):
+    if known.stops_app or step.is_dropped or step.action is Action.RECREATE:
         return True
     drops_names = missing_in(step.spec, change.present_aliases(step))
     return bool(drops_names or _why_down(change, known, step) or taken_route_gap(change, step))
@@ -107,6 +107,8 @@ class _Forecast:
         elif step.action is Action.REMOVE:
             if why := self._drops.first.get(name):
                 yield f"it is removed before the new version runs, because {why}"
+        elif why := self._drops.first.get(name):
+            yield f"it is scaled to 0 before the new version runs, because {why}"
         else:
             if why := _why_down(self._change, self._known, step):
                 is_moved = _left_owner(self._change, step)

@@ -1,9 +1,10 @@
 """Decides what a new version drops, who may still need it, and when it may go. Pure.
 
-A version drops services, and networks and aliases of the services that remain. The *clients*
-are the services whose old tasks can reach something that is dropped, and those that take over a
-dropped service's domains or names. `Drops` decides once, for the plan. The forecast of downtime
-reads the result, and so does the rollout, which asks `need_of` at each step.
+A version drops services, by removing them or scaling them to 0, and networks and aliases of the
+services that remain. The *clients* are the services whose old tasks can reach something that is
+dropped, and those that take over a dropped service's domains or names. `Drops` decides once,
+for the plan. The forecast of downtime reads the result, and so does the rollout, which asks
+`need_of` at each step.
 """
 
 from collections.abc import Iterator, Mapping
@@ -13,6 +14,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import Dependency
 from manager.apps.plan.canary.live_changes import with_dependencies
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.order.conflicts import Conflicts
@@ -29,6 +31,7 @@ from manager.state.kept_networks import (
     names_on,
 )
 from manager.state.lifecycle.roles import is_reachable
+from manager.state.member_groups import group_of
 from manager.state.rollout_order import running_order
 from manager.state.stop_times import stop_limit
 from manager.state.view import View
@@ -69,6 +72,8 @@ class Drops:
                 self._drop_service(step)
             elif step.action is Action.RECREATE:
                 self._change_mode(step)
+            elif step.is_dropped and not owner_names(step.spec):
+                self._scale_to_zero(step)
         for step in change.steps.values():
             if step.action in (Action.UPDATE, Action.KEEP):
                 self._drop_names(step)
@@ -106,6 +111,39 @@ class Drops:
         for other, step in change.steps.items():
             if other in conflicts or step.action is Action.CREATE:
                 self._set(other, awaits_removals=True)
+
+    def _scale_to_zero(self, dropped: ServiceStep) -> None:
+        """Let a server and its sidecars keep their replicas for the clients."""
+        change, name = self._change, dropped.spec.name
+        is_server = name in self._known.listening and change.is_in_use(dropped)
+        if not is_server or self._known.stops_app or group_of(change.view, dropped.spec):
+            return
+        own = {name} | {
+            other
+            for other, step in change.steps.items()
+            if step.action is Action.UPDATE
+            and step.is_dropped
+            and name in owner_names(step.spec)
+        }
+        clients = self._clients_of(dropped) - own
+        if why := next((why for _, why in self._conflicts.of(dropped)), ""):
+            self.first[name] = why
+            self._cut_off_callers(dropped)
+        elif clients and not any(change.steps[other].lost_storage for other in own):
+            for other in own:
+                self._set(other, stays=True)
+            for client in clients:
+                self._set(client, is_client=True)
+
+    def waits_of(self, step: ServiceStep) -> tuple[Dependency, ...]:
+        """Return a step's dependencies. One that is scaled to 0 last passes its own on."""
+        waits: list[Dependency] = []
+        for wait in step.depends_on:
+            if wait.service in self.orders and self.orders[wait.service].stays:
+                waits += self.waits_of(self._change.steps[wait.service])
+            else:
+                waits.append(wait)
+        return tuple(dict.fromkeys(waits))
 
     def _may_return(self, dropped: ServiceStep, successors: list[ServiceStep]) -> bool:
         """Whether a failure may bring it back: neither side has data that might be migrated."""
@@ -301,7 +339,7 @@ def need_of(
     for name, step in steps.items():
         if not step.order.is_client and not _is_sidecar_of_client(step, steps):
             continue
-        if step.action is Action.REMOVE and step.order.stays and kind_of(step) >= dropped:
+        if step.order.stays and kind_of(step) >= dropped:
             continue
         if states[name].phase is Phase.FAILED:
             failed.append(name)

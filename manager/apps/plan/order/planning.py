@@ -148,7 +148,7 @@ class _Ordering:
     def _with_room(self, change: AppChange, known: Circumstances) -> Circumstances:
         """Run the scheduler on a copy of the cluster, if the plan may lack room."""
         steps = [step for step in change.steps.values() if change.running(step)]
-        dropped = {s.before.id for s in steps if s.before and s.action is Action.REMOVE}
+        dropped = {s.before.id for s in steps if s.before and s.is_dropped}
         reserving = [s for s in steps if s.replaces_tasks and has_reservations(s.spec)]
         if not (dropped or reserving) or not fits_dry_run(self._view, self._changes):
             return known
@@ -196,14 +196,17 @@ def _decide(
     change = AppChange(change.view, change.after, with_providers(change, known).values())
     known = _with_room_of_workers(change, known)
     drops = Drops(change, known)
-    ordered = (replace(step, order=drops.orders[name]) for name, step in change.steps.items())
+    ordered = (
+        replace(step, order=drops.orders[name], depends_on=drops.waits_of(step))
+        for name, step in change.steps.items()
+    )
     return tuple(ordered), downtime(change, known, drops)
 
 
 def _with_room_of_workers(change: AppChange, known: Circumstances) -> Circumstances:
     """Let updates wait for the room of dropped services, if those go first anyway."""
     if any(
-        step.action is Action.REMOVE and name in known.listening and has_reservations(step.spec)
+        step.is_dropped and name in known.listening and has_reservations(step.spec)
         for name, step in change.steps.items()
     ):
         return known

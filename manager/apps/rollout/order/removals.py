@@ -78,13 +78,14 @@ class Removals:
 
     def _need_of_clients(self, dropped: ServiceDecider) -> Needed:
         needed, service = self.need(kind_of(dropped.step)), dropped.service
-        if needed.need is Need.NONE and service and holds_route(self._view, service):
+        is_free = needed.need is Need.NONE and dropped.is_removal
+        if is_free and service and holds_route(self._view, service):
             return self._need_of_route()
         return needed
 
     def _need_of_route(self) -> Needed:
         """The ingress may keep a route that the dropped service's spec no longer shows."""
-        others = {name: own for name, own in self._services.items() if not own.is_removal}
+        others = {name: own for name, own in self._services.items() if not own.step.is_dropped}
         if failed := [name for name, own in others.items() if own.phase is Phase.FAILED]:
             return Needed(Need.LASTING, tuple(failed))
         unfinished = tuple(name for name, own in others.items() if not own.is_done)
@@ -92,6 +93,13 @@ class Removals:
 
     def _leave(self, service: ServiceDecider, clients: str) -> None:
         service.skip(f"it stays because the deploy of {clients} has not succeeded", "Kept")
+        if not service.is_removal:
+            self._warn(
+                f"service {service.name} keeps its replicas, because the deploy of {clients}"
+                " has not succeeded. Repeat the command, or deploy a correction, to scale it"
+                " to 0"
+            )
+            return
         self._warn(
             f"service {service.name} is not in the new version, but keeps running, because"
             f" the deploy of {clients} has not succeeded. Repeat the command, or deploy a"
