@@ -25,6 +25,7 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
+from shoal.model.apps.ip_versions import ip_version_of
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
@@ -32,7 +33,6 @@ from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Node, Service
 from shoal.model.run_options import address_ports
-from shoal.model.services.ip_versions import ip_version_of
 from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
