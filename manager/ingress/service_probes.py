@@ -25,11 +25,11 @@ from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
-from shoal.model.apps.ip_versions import ip_version_of
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID
+from shoal.model.ingress.ip_versions import ip_version_of
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Node, Service
 from shoal.model.run_options import address_ports

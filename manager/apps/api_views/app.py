@@ -35,7 +35,6 @@ from manager.state.view import (
 )
 from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
 from shoal.model.api.apps.review_apps import ReviewStatus
-from shoal.model.apps.ip_versions import WILDCARDS, ip_version_of
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.one_shot import BECAME_JOB, is_one_shot
 from shoal.model.apps.spec_journal import Outcome
@@ -53,6 +52,7 @@ from shoal.model.defaults import (
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
+from shoal.model.ingress.ip_versions import WILDCARDS, ip_version_of
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports

@@ -32,7 +32,6 @@ from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports
 from manager.state.serving import is_deployed_app, is_last_to_stop, is_on_down_node
 from manager.state.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
-from shoal.model.apps.ip_versions import ip_version_of
 from shoal.model.apps.versions import app_of
 from shoal.model.assignment import (
     AssignedNetwork,
@@ -59,6 +58,7 @@ from shoal.model.defaults import (
     protocol_of,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
+from shoal.model.ingress.ip_versions import ip_version_of
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.services.resources import resource_environment
