@@ -17,6 +17,7 @@ from typing import NamedTuple
 from yarl import URL
 
 from manager.ingress.traefik_service import active_settings
+from manager.state.ip_versions import ip_version_of
 from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.service_steps import ServiceSteps
 from manager.state.view import View
@@ -29,7 +30,6 @@ from shoal.model.apps.versions import app_of
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import NetworkID
-from shoal.model.ingress.ip_versions import ip_version_of
 from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.objects import Node, Service
 from shoal.model.run_options import address_ports

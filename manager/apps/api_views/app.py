@@ -20,6 +20,7 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.orchestration.tasks.slots import unreachable
 from manager.orchestration.updates.journal_entries import entries_of
+from manager.state.ip_versions import WILDCARDS, ip_version_of
 from manager.state.lifecycle.job_runs import blocking_run
 from manager.state.lifecycle.role_table import Occasion, command_for, ruling
 from manager.state.pauses import CRON_JOBS
@@ -52,7 +53,6 @@ from shoal.model.defaults import (
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
-from shoal.model.ingress.ip_versions import WILDCARDS, ip_version_of
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec, Port, PortRange
 from manager.apps.compose.port_numbers import with_number
 from manager.apps.networks.spec_ports import ports_in, with_ports
+from manager.state.ip_versions import WILDCARDS, ip_version_of, label_value
 from manager.state.view import View
 from shoal.model.defaults import endpoint_of, is_host_port, protocol_of
-from shoal.model.ingress.ip_versions import WILDCARDS, ip_version_of, label_value
 from shoal.model.run_options import AddressPort
 from shoal.model.shoal_labels import IP_VERSIONS
 from shoal.model.spec.service import PortConfig, ServiceSpec

@@ -25,6 +25,7 @@ from manager.dispatcher.assignments.secrets_and_configs import (
 )
 from manager.ingress.backends import is_routed, routed_ports
 from manager.ingress.traefik_service import is_proxy_spec
+from manager.state.ip_versions import ip_version_of
 from manager.state.lifecycle.dockerenv import default_of
 from manager.state.lifecycle.restart_policy import restart_rule_of
 from manager.state.lifecycle.unattended_tasks import is_backend
@@ -58,7 +59,6 @@ from shoal.model.defaults import (
     protocol_of,
 )
 from shoal.model.ids import NodeID, ServiceID, TaskID
-from shoal.model.ingress.ip_versions import ip_version_of
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.services.resources import resource_environment
