@@ -78,7 +78,7 @@ class Etcd(ClusteredScenario):
             example.edit("compose.yaml", name, f"{name}      {state}")
             example.edit("compose.yaml", f"[{member}:/var", f"[{member}-new:/var")
             example.edit("compose.yaml", "\nvolumes:\n", f"\nvolumes:\n  {member}-new:\n")
-            example.shoal("deploy", member)
+            example.shoal("deploy", member, "--accept", "volume-detached")
         self.check()
 
     def _containers(self):
