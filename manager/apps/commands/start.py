@@ -179,8 +179,9 @@ class Start:
         states = self._shell.states.services.values()
         if all(state.phase is Phase.SUCCEEDED for state in states) and not self._ownership.lost:
             started = [step.spec.name for step in steps if step.action is not Action.KEEP]
+            seconds = int(self._timeout.total_seconds())
             self._unanswered = await unanswered(
-                self._operations, self._app, started, self._ownership, lines
+                self._operations, self._app, started, self._ownership, lines, seconds
             )
 
     def _is_followed(self, name: str) -> bool:

@@ -25,6 +25,7 @@ from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.clock import Clock
 from shoal.common.deploy_checks.answers import (
     DEFAULT_SECONDS,
+    ERROR_SECONDS,
     Expected,
     failed_probes,
     new_errors,
@@ -262,6 +263,7 @@ async def silent_services(
     services: Sequence[Service],
     working_urls: Iterable[str] = (),
     served_urls: Iterable[str] = (),
+    timeout: int = 0,
 ) -> tuple[list[ServiceFailure], list[str]]:
     """Check services outside of a rollout; return the failures and the warnings.
 
@@ -275,8 +277,13 @@ async def silent_services(
     ]
     cluster = LocalCluster(operations)
     judged = judged_urls(services)
-    expected = Expected(judged.intersection(working_urls), judged.intersection(served_urls))
-    failures = await await_answers(cluster, statuses, shown, DEFAULT_SECONDS, {}, 0, expected)
+    expected = Expected(
+        judged.intersection(working_urls),
+        judged.intersection(served_urls),
+        timeout or ERROR_SECONDS,
+    )
+    seconds = timeout or DEFAULT_SECONDS
+    failures = await await_answers(cluster, statuses, shown, seconds, {}, 0, expected)
     warnings = [line for line in shown.lines.values() if isinstance(line, str)]
     return [replace(f, outcome="") for f in failures], warnings  # their ports are unchanged
 

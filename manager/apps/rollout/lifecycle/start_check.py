@@ -26,6 +26,7 @@ async def unanswered(
     started: Collection[str],
     ownership: Ownership,
     lines: ProgressLines,
+    timeout: int,
 ) -> list[ServiceFailure]:
     """Probe the `started` services. Once the app is whole, its URLs must work as they did.
 
@@ -48,7 +49,7 @@ async def unanswered(
     began, is_named = monotonic(), False
     with first_error():
         async with asyncio.TaskGroup() as tasks:
-            probes = silent_services(operations, probed, urls, served)
+            probes = silent_services(operations, probed, urls, served, timeout)
             check = tasks.create_task(probes, name="response check")
             while not (await asyncio.wait([check], timeout=POLL_SECONDS))[0]:
                 await operations.barrier.wait()  # a partition fails probes too
