@@ -27,7 +27,10 @@ jobs:
           fetch-depth: 0 # tests run the code of earlier releases
           persist-credentials: false
       - run: sudo apt-get update && sudo apt-get install -y keepalived restic
-      - run: make check
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - run: python -m venv .venv && make check
 
   test:
     runs-on: ubuntu-24.04

@@ -99,7 +99,7 @@ class VolumeSurvey(TaskOwner):
     def _load(self) -> dict[str, set[str]]:
         try:
             parse = partial(msgspec.json.decode, type=dict[str, set[str]])
-            return self._files.read_checked(self._file, parse)
+            saved: dict[str, set[str]] = self._files.read_checked(self._file, parse)
         except FileNotFoundError:
             return {}
         except DamagedFile as damage:
@@ -110,6 +110,7 @@ class VolumeSurvey(TaskOwner):
             start = Remedy(label="Start the volume plugins", command="docker volume ls")
             self._files.damaged.set_aside(damage, effect, (start,))
             return {}
+        return saved
 
     def _is_unknown(self, plugin: str) -> bool:
         """Whether the plugin's last list was lost, and it has not sent another."""

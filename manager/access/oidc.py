@@ -86,7 +86,7 @@ class Oidc:
         stored = {name: getattr(spec, name) for name in OidcSpec.__struct_fields__}
         new = OidcProvider(
             id=key,
-            spec=OidcSpec(**stored | {"client_secret": ""}),
+            spec=replace(OidcSpec(**stored), client_secret=""),
             stamp=self._operations.ids.new(),
             sealed_client_secret=self._operations.sealer.seal(spec.client_secret.encode(), key),
         )

@@ -34,7 +34,7 @@ def edit(
     one. Pass None if the kind has no timestamps, or gives them another meaning.
     """
     if (before := view.keyed(kind, name)) is None:
-        times = {"created_at": now, "updated_at": now} if now else {}
+        times: dict[str, Any] = {"created_at": now, "updated_at": now} if now else {}
         return (Create(kind(id=kind.id_for(name), **times | fields)),)
     if (after := replace(before, **fields)) == before:
         return ()

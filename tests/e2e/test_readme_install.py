@@ -20,9 +20,11 @@ from tests.e2e.ssh_hosts import Laptop, needs_ssh_hosts, ssh_hosts
 from tests.systems.packages import checkout_files
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(1200)]
 
 INSTALL, CREATE, DEPLOY = SERVER_COMMANDS
+PYTHON = (ROOT / ".python-version").read_text().strip()
+"""The laptop's version. uv takes it from the PATH, or else downloads it."""
 DOMAIN = "shop.example.com"
 DOCKERFILE = """FROM busybox
 RUN mkdir /www && echo "first trial" >/www/index.html
@@ -31,13 +33,13 @@ CMD ["httpd", "-f", "-p", "8000", "-h", "/www"]
 """
 
 
-@pytest.fixture(params=["pip", "uv"])
+@pytest.fixture(params=[pytest.param("pip", marks=pytest.mark.release), "uv"])
 def installed(request, tmp_path: Path) -> Path:
     """Run the README's command in a copy of the checkout, delete that, and return `shoal`."""
     clone, tools, uv = tmp_path / "clone", tmp_path / "tools", Path(sys.prefix, "bin/uv")
     clone.mkdir()
     subprocess.run(["cp", "-a", "--parents", *checkout_files(), clone], cwd=ROOT, check=True)
-    subprocess.run([uv, "venv", "-q", "-p", sys.executable, tools], check=True)
+    subprocess.run([uv, "venv", "-q", "-p", PYTHON, tools], check=True)
     # Not pinned: users have the pipx of the day.
     subprocess.run([uv, "pip", "install", "--system-certs", "-p", tools, "pipx"], check=True)
     if request.param == "uv":
@@ -52,7 +54,9 @@ def installed(request, tmp_path: Path) -> Path:
     }
     subprocess.run(["sh", "-c", INSTALL], cwd=clone, env=os.environ | variables, check=True)
     shutil.rmtree(clone)
-    (record,) = tmp_path.glob("pipx/venvs/shoal/lib/*/site-packages/shoal-*/INSTALLER")
+    (record,) = tmp_path.glob(
+        f"pipx/venvs/shoal/lib/python{PYTHON}/site-packages/shoal-*/INSTALLER"
+    )
     assert record.read_text().strip() == request.param
     subprocess.run([sys.executable, ROOT / "scripts/dashboard_bundle.py"], check=True)
     assert source_digest(record.parents[1]) == source_digest()  # what it would send to a host

@@ -6,6 +6,7 @@ import socket
 import struct
 from contextlib import closing
 from ipaddress import IPv4Address, IPv6Address, ip_address
+from typing import Any
 
 import msgspec
 
@@ -78,7 +79,7 @@ def connections_of(pid: int) -> list[Connection]:
             for family in (socket.AF_INET, socket.AF_INET6)
             for message in channel.dump(_DUMP_BY_FAMILY, _request(family, states, b""))
         ]
-    sockets = [(body, *_ANSWER.unpack_from(body)) for body in bodies]
+    sockets: list[tuple[Any, ...]] = [(body, *_ANSWER.unpack_from(body)) for body in bodies]
     listening = {name[:2] for _, _, state, _, name, _ in sockets if state == LISTEN}
     found = []
     for body, family, state, retries, name, queued in sockets:

@@ -58,7 +58,7 @@ def drift_of(view: View, files: Converted) -> Drift:
 
 
 def _differences(old: Any, new: Any, place: Place) -> Iterator[tuple[Place, object]]:
-    sides = [{} if side is ABSENT else side for side in (old, new)]
+    sides: list[Any] = [{} if side is ABSENT else side for side in (old, new)]
     if all(isinstance(side, dict) for side in sides):
         for key in sides[0] | sides[1]:
             yield from _differences(

@@ -25,7 +25,7 @@ from shoal.cli.distribution.lock import (
 )
 from shoal.model.api.packages import ARCHITECTURES
 
-PYTHON_MINORS = (11, 12, 13, 14)
+PYTHON_MINORS = (11, 12, 13, 14, 15)
 GLIBC = "2.34"
 
 

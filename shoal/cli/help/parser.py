@@ -57,8 +57,8 @@ class Parser(argparse.ArgumentParser):
 
     def parse(self, words: Sequence[str]) -> argparse.Namespace:
         """Like `parse_args`, but an unknown argument is reported by the command that got it."""
-        arguments: argparse.Namespace
-        arguments, unknown = self.parse_known_args(words)
+        arguments = argparse.Namespace()
+        _, unknown = self.parse_known_args(words, arguments)
         if unknown:
             command = self
             for word in words:

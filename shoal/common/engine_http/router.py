@@ -57,8 +57,9 @@ class Router:
         return iter(self._routes)
 
     def bind(self, route: Route, handler: Handler) -> None:
-        checked = _with_json_check(handler) if route.json else handler
-        self._routes.add(BoundRoute(**asdict(route) | {"handler": checked}))
+        fields = asdict(route)
+        fields["handler"] = _with_json_check(handler) if route.json else handler
+        self._routes.add(BoundRoute(**fields))
 
     def bind_all(self, *owners: object) -> None:
         """Bind the methods of these objects that are marked with `handles`."""

@@ -44,12 +44,10 @@ class ApiSession(requests.Session):
     @override
     def request(self, method: str, url: Any, *args: Any, **kwargs: Any) -> requests.Response:
         """Return a successful response; raises `ApiRefused` or `ProviderUnavailable`."""
-        tries = 0
+        kwargs["timeout"], tries = REQUEST_SECONDS, 0
         while True:
             self._keep_pace()
-            response = super().request(
-                method, url, *args, **kwargs | {"timeout": REQUEST_SECONDS}
-            )
+            response = super().request(method, url, *args, **kwargs)
             self._answered_at.append(self._timer.now())
             self._timer.report_progress()
             if response.ok:

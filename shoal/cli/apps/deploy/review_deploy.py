@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Self
+from typing import Any, Self
 
 from msgspec.structs import replace
 
@@ -104,8 +104,9 @@ class ReviewDeploy:
 
     def adapt(self, project: Project) -> Project:
         """Return the review app's project, or refuse what it cannot have. Blocking."""
-        plan, document = self._plan, project.document | {"services": self._routed(project)}
-        if not any(service_routes(one).hosts for one in document["services"].values()):
+        plan, services = self._plan, self._routed(project)
+        document = project.document | {"services": services}
+        if not any(service_routes(service).hosts for service in services.values()):
             say("The review app gets no URL. For one, pass --domain SERVICE=DOMAIN.")
         elif not plan.domain:
             raise InvalidArgument(
@@ -123,7 +124,7 @@ class ReviewDeploy:
         project = replace(project, private_files=private, is_review=True)
         return _without_stored_values(project) if self._request.dry_run else project
 
-    def _routed(self, project: Project) -> dict[str, object]:
+    def _routed(self, project: Project) -> dict[str, Any]:
         """Return the services, with the domains that the files do not have."""
         unrouted = [
             key for key, one in project.services.items() if not service_routes(one).hosts

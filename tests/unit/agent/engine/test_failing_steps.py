@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import inspect
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext, suppress
@@ -160,7 +161,7 @@ class Host:
         starter = ContainerStarter(*parts, logs, resources)
         remover = ContainerRemover(self.registry, None, None, None, None, retries)
         for name in vars(ContainerRemover).keys() - {"erase", "_run"}:
-            if asyncio.iscoroutinefunction(getattr(remover, name)):
+            if inspect.iscoroutinefunction(getattr(remover, name)):
                 setattr(remover, name, partial(self.step, name))
         beside = SimpleNamespace(run_beside=lambda *_: nullcontext(), reset_health=id)
         self.lifecycle = Lifecycle(

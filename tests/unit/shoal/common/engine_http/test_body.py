@@ -36,7 +36,7 @@ from shoal.model.spec.service import ServiceSpec
         (b"{i", "invalid character 'i' looking for beginning of object key string"),
         (b'{"a":1 2}', "invalid character '2' after object key:value pair"),
         (b"[" * 100_000 + b"]" * 100_000, "nested too deeply"),
-        (b'{"a":' * 20_000 + b"1" + b"}" * 20_000, "nested too deeply"),
+        (b'{"a":' * 200_000 + b"1" + b"}" * 200_000, "nested too deeply"),
     ],
 )
 def test_invalid_body_error_explains_the_problem(data: bytes, sentence: str) -> None:

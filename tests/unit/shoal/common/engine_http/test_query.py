@@ -7,7 +7,7 @@ import pytest
 from shoal.common.engine_http.query import number, parse_filters
 from shoal.model.errors import InvalidArgument
 
-DEEP = "[" * 50_000
+DEEP = "[" * 500_000  # from Python 3.14, only the size of the stack limits the depth
 
 
 @pytest.mark.parametrize("text", ["", "null", "{}", '{"name":null}', '{"name":[]}'])
