@@ -67,9 +67,8 @@ class _Handler(BaseHTTPRequestHandler):
         assert base64.b64decode(self.headers["Authorization"].split()[1]) == b"shoal:hush"
         claims = {"iss": provider.url, "aud": "shoal", "sub": "7", "exp": 1 << 32}
         claims |= {"nonce": asked["nonce"], **provider.claims}
-        self._answer(
-            {"id_token": jwt.encode(claims, provider.key, "ES256"), "access_token": "a"}
-        )
+        key = jwt.Key.load(provider.key, "ES256")
+        self._answer({"id_token": jwt.encode(claims, key, "ES256"), "access_token": "a"})
 
     def _answer(self, document: object) -> None:
         body = json.dumps(document).encode()

@@ -10,6 +10,7 @@ from manager.apps.commands.restart_scope import restart_scope
 from manager.apps.commands.start import Start
 from manager.apps.history.versions import stored_versions
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.api import Role
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus
@@ -18,6 +19,7 @@ from tests.doubles.git_jobs import person
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_kept_files import Shop
 from tests.unit.manager.apps.app_cluster import APP
+from tests.unit.manager.apps.rollout.test_rollout_rights import account
 from tests.unit.manager.apps.test_stop_and_start import _run, live, start, stop
 from tests.unit.manager.apps.volumes.test_container_data import Nodes
 from tests.unit.manager.automation.git.git_cluster import GitCluster, with_git
@@ -72,7 +74,8 @@ async def test_restart_starts_nothing_for_a_dependent_and_says_so(app: SettingsA
     vpn = f"cap_add: [SYS_ADMIN], {follows('db')}"
     await app.deploy(compose(db="", cache="", web=both, off=follows("db"), seed=job, vpn=vpn))
     await stop(app.cluster, "cache", "off")
-    with acting_as(person("dev", "deployer")):
+    await app.cluster.manager.create(account(Role.DEPLOYER))
+    with acting_as(person("ann", "deployer")):
         assert await restarted(app, "db") == {"db", "web"}
     assert "`shoal app start shop/off`" in app.notices
     assert "`shoal run shop/seed`" in app.notices
@@ -85,7 +88,8 @@ async def test_route_restarts_only_the_dependents_that_its_caller_may(api: GitCl
     vpn = f"cap_add: [SYS_ADMIN], {follows('db')}"
     await SettingsApp(cluster).deploy(compose(db="", web=follows("db"), vpn=vpn))
     before = {key: cluster.running(key) for key in keys}
-    await api.send("POST", "shop/restart", {"Services": ["db"]}, person("dev", "deployer"))
+    await cluster.manager.create(account(Role.DEPLOYER))
+    await api.send("POST", "shop/restart", {"Services": ["db"]}, person("ann", "deployer"))
     assert {key for key in keys if cluster.running(key) != before[key]} == {"db", "web"}
 
 

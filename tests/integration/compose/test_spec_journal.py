@@ -93,7 +93,7 @@ async def test_hotfix_of_a_partly_updated_app_can_be_returned_to(app):
 
 
 @with_app
-async def test_cron_job_whose_runs_crash_fails_its_version(app):
+async def test_cron_job_whose_runs_crash_does_not_fail_its_version(app):
     shop = app.cluster
 
     async def deploy_both(web, report):
@@ -105,7 +105,7 @@ async def test_cron_job_whose_runs_crash_fails_its_version(app):
     await asyncio.sleep(150)
 
     report, _ = app_status(shop.memory, APP, app.operations.me).services
-    assert (report.state, shop.versions()) == ("failing", {1: "deployed", 2: "failed"})
+    assert (report.state, shop.versions()) == ("failing", {1: "deployed", 2: "deployed"})
     await deploy_both("crash", "crash")
     await shop.rollback()
     assert web(app) == "web:2", "the job that was left alone does not cost the release"

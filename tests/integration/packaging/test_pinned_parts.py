@@ -139,6 +139,8 @@ def program(index, tmp_path) -> programs.Program:
         content = tar(entry("bin/proxy", version.encode(), mode=0o755))
         with ZipFile(file, "w") as archive:
             archive.writestr(f"pkg-{file.stem}.tar.zst", packed(content))
+            archive.writestr(f"info-{file.stem}.tar.zst", packed(tar()))
+            archive.writestr("metadata.json", '{"conda_pkg_format_version": 2}')
         packages[file.name] = {
             "name": "proxy",
             "version": version,
