@@ -188,11 +188,11 @@ async def _exchange(spec: OidcSpec, found: _Discovery, ticket: _Ticket, code: st
 
 def _verify(token: str, keys: Claims, issuer: str, client_id: str, nonce: str) -> Claims:
     try:
-        key_id = jwt.get_unverified_header(token).get("kid")
-        key_set = jwt.PyJWKSet.from_dict(keys)
+        header, key_set = jwt.get_unverified_header(token), jwt.PyJWKSet.from_dict(keys)
+        found = key_set[header["kid"]] if header.get("kid") else key_set.keys[0]
         claims: Claims = jwt.decode(
             token,
-            (key_set[key_id] if key_id else key_set.keys[0]).key,
+            jwt.Key.load(found.key, header["alg"]),  # a published key need not name one
             _ALGORITHMS,
             audience=client_id,
             issuer=issuer,
