@@ -108,7 +108,7 @@ class AppsAndSettings:
 
     def check_deploy_through(self, host: str) -> None:
         """Deploy another app through this manager, and remove it."""
-        compose = "services: {web: {image: 'demo/web:1', stop_grace_period: 1s}}"
+        compose = "services: {page: {image: 'demo/web:1', stop_grace_period: 1s}}"
         said = self._shoal("deploy", "--name=brief", "-f", "-", stdin=compose, host=host)
         assert "Deployed brief version 1" in said
         self._shoal("app", "rm", "brief", "--yes", host=host)
