@@ -5,8 +5,10 @@ import random
 import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from contextlib import asynccontextmanager, suppress
+from datetime import timedelta
 from math import inf
 
+from manager.state.app_operations import activities
 from shoal.common.aio.concurrent import alongside
 from shoal.model.apps.risks import RiskKind
 from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec
@@ -17,6 +19,7 @@ from tests.simulation import faults
 from tests.simulation.lifecycle.project import APP, File, differences
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
+    INTERRUPTED,
     NEW_LEADER,
     REMOVAL,
     Command,
@@ -27,6 +30,7 @@ from tests.simulation.lifecycle.story import (
 from tests.simulation.lifecycle.terminal import APP_PATH, Terminal, deploy_request
 from tests.simulation.releases.seen import Kind, Work
 from tests.simulation.releases.world import ReleaseWorld
+from tests.simulation.virtual_time import BEGIN
 
 FAULTS = ("power cut", "reboot", "stopped daemons", "crashed daemons", "partition", NEW_LEADER)
 _FLAGS = {
@@ -59,6 +63,7 @@ class Owner:
         self.file: File = {}
         self.background: list[asyncio.Task[object]] = []
         self._group = group
+        self._terminals: list[Terminal] = []
         self._versions: dict[str, File] = {}
 
     def meanwhile(self, step: Coroutine[object, object, object]) -> asyncio.Task[object]:
@@ -80,6 +85,15 @@ class Owner:
         await asyncio.sleep(AFTERWARDS)
         return found()
 
+    def press_ctrl_c(self) -> None:
+        """Interrupt the newest command, if it shows a service's progress and is no preview."""
+        terminal = self._terminals[-1]
+        command = terminal.command
+        has_begun = any(line.subject.startswith("service ") for line in command.lines)
+        is_running = command.exit_code is None and command.interrupted == inf
+        if has_begun and is_running and "--preview" not in command.flags:
+            terminal.ctrl_c.reschedule(asyncio.get_running_loop().time())
+
     # -- commands for the app
 
     async def deploy(self, file: File, *flags: str, dry_run: bool = False) -> Command:
@@ -97,6 +111,15 @@ class Owner:
 
     async def rollback(self) -> Command:
         return await self._follow("rollback", self._request_id())
+
+    async def rollback_with_data(self) -> Command:
+        async with self._terminal("rollback", flags=("--with-data",)) as terminal:
+            plan = await terminal.ask("POST", f"{APP_PATH}/rollback/data/plan", {})
+            for effect in plan["Effects"]:
+                terminal.show(f"- {effect}")
+            body = {"Version": plan["Version"], "Backup": plan.get("Backup", "")}
+            await terminal.follow("rollback/data", body | self._request_id())
+        return terminal.command
 
     async def promote(self) -> Command:
         return await self._follow("promote", {})
@@ -148,7 +171,10 @@ class Owner:
         return terminal.command
 
     async def restore(self, *flags: str) -> Command:
-        body = {k: v for flag in flags for k, v in _FLAGS[flag].items()}
+        """`--at` names the end of the first backup."""
+        body = {k: v for flag in flags if flag != "--at" for k, v in _FLAGS[flag].items()}
+        if "--at" in flags:
+            body["At"] = BEGIN + timedelta(seconds=self.story.commands_of("backup")[0].ended)
         async with self._terminal("restore", flags=flags) as terminal:
             plan = await terminal.fetch("POST", f"{APP_PATH}/restore/plan", body)
             for effect in plan["Effects"]:
@@ -270,8 +296,14 @@ class Owner:
         command.connections_before = list(self._connections(file))
         terminal = Terminal(command, len(commands), world.managers, world.truth, self.rng)
         terminal.say(f"$ shoal {command}" + f"  # {comment}" * bool(comment))
+        self._terminals.append(terminal)
         try:
-            yield terminal
+            async with terminal.ctrl_c:
+                yield terminal
+        except TimeoutError:
+            if not terminal.ctrl_c.expired():
+                raise
+            await self._outlast(terminal)
         except ClusterError as error:
             command.is_unanswered = isinstance(error, Unavailable)
             terminal.exit(1, str(error))
@@ -282,6 +314,22 @@ class Owner:
             self._connections(command.file if verb == "deploy" else None)
         )
         await asyncio.sleep(afterwards + 0.01)
+
+    async def _outlast(self, terminal: Terminal) -> None:
+        """After Ctrl-C, wait until the cluster has ended what it was doing with the app."""
+        terminal.command.interrupted = self.world.truth.now()
+        terminal.say("^C")
+
+        def running() -> set[str]:
+            managers = self.world.managers.values()
+            return {uid for one in managers for _, uid in activities(one.memory, APP)}
+
+        await until(lambda: self.world.truth.leader, seconds=None, pause=0.25)
+        begun = running()
+        await until(
+            lambda: self.world.truth.leader and not begun & running(), seconds=None, pause=0.25
+        )
+        terminal.exit(INTERRUPTED, "(the cluster is done)")
 
     def _connections(self, file: File | None) -> Iterator[Connection]:
         """Let each program connect to the servers with which a file gives it a network."""

@@ -56,6 +56,10 @@ class Service(Program, frozen=True, kw_only=True):
     abandons: str = ""
 
     @property
+    def program(self) -> Program:
+        return Program(**{name: getattr(self, name) for name in Program.__struct_fields__})
+
+    @property
     def urls(self) -> list[str]:
         return [*filter(None, [self.domain]), *[f":{self.published}"] * bool(self.published)]
 
@@ -80,6 +84,10 @@ SEED = replace(JOB, image="seed", depends_on={"db": STARTED})
 
 def is_sound(file: File) -> bool:
     return not any(service.flaw for service in file.values())
+
+
+def urls_in(file: File) -> set[str]:
+    return {url for service in file.values() for url in service.urls}
 
 
 # -- edits
@@ -192,7 +200,6 @@ def compose(file: File) -> dict:
 
 
 def _service(service: Service) -> dict:
-    program = Program(**{name: getattr(service, name) for name in Program.__struct_fields__})
     networks = ("elsewhere",) if service.flaw is Flaw.NO_NETWORK else service.networks
     aliases = _filled(aliases=[service.alias] * bool(service.alias))
     check = {"test": ["CMD", "check"], "interval": "2s", "start_period": "10s"}
@@ -201,7 +208,7 @@ def _service(service: Service) -> dict:
         image=f"{service.image}:{service.release}",
         pull_policy="never",
         environment={
-            PROGRAM_VARIABLE: msgspec.json.encode(program).decode(),
+            PROGRAM_VARIABLE: msgspec.json.encode(service.program).decode(),
             "VARIABLE": str(service.variable),
         },
         restart=service.restart,

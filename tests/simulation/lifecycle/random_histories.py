@@ -39,12 +39,17 @@ Step = Coroutine[object, object, object]
 
 
 def random_history(seed: int) -> History:
-    return History(_script, random.Random(f"size {seed}").choice(_SIZES), seed)
+    size = random.Random(f"size {seed}").choice(_SIZES)
+    return History(partial(_script, seed=seed), size, seed)
 
 
-async def _script(owner: Owner) -> None:
-    """Half of the owners are impatient, and a third of the histories have faults."""
-    rng, writer = owner.rng, _Writer(owner)
+async def _script(owner: Owner, seed: int) -> None:
+    """Half of the owners are impatient, and a third of the histories have faults.
+
+    Half of the owners also press Ctrl-C, stop single services, and go back to older data.
+    """
+    is_versed = random.Random(f"further {seed}").random() < 0.5
+    rng, writer = owner.rng, _Writer(owner, is_versed)
     is_impatient, has_faults = rng.random() < 0.5, rng.random() < 0.35
     first = owner.meanwhile(owner.deploy(writer.sound))
     is_hasty = is_impatient and rng.random() < 0.2
@@ -56,6 +61,9 @@ async def _script(owner: Owner) -> None:
         step = owner.meanwhile(writer.next_step())
         is_hasty = is_impatient and rng.random() < 0.6
         await asyncio.wait([step], timeout=rng.uniform(0.1, 12) if is_hasty else PATIENCE)
+        if is_versed and is_hasty and rng.random() < 0.5:
+            owner.press_ctrl_c()
+            await asyncio.wait([step], timeout=rng.choice((0.5, 3, PATIENCE)))
         if not is_hasty and owner.story.commands[-1].exit_code == 1:
             await asyncio.sleep(REPAIR)
     if faults is not None:
@@ -146,8 +154,8 @@ class _Writer:
         sound: the newest file without a mistake, from which the next edit starts.
     """
 
-    def __init__(self, owner: Owner) -> None:
-        self._owner, self._rng = owner, owner.rng
+    def __init__(self, owner: Owner, is_versed: bool) -> None:
+        self._owner, self._rng, self._is_versed = owner, owner.rng, is_versed
         self.sound = _first_file(self._rng)
         self._number = 1
 
@@ -176,6 +184,9 @@ class _Writer:
             owner.restore,
             partial(owner.restore, "--no-backup"),
         ] * has_backup
+        if self._is_versed:
+            steps.append(partial(owner.stop, name))
+            steps += [partial(owner.restore, "--at"), owner.rollback_with_data] * 2 * has_backup
         if not (self.sound[name].volume or self.sound[name].owner or self.sound[name].memory):
             steps.append(partial(owner.scale, name, rng.randint(1, 3)))
         if len(owner.world.hosts) > 1 and not story.closed_nodes(now, now):

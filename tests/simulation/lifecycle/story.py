@@ -14,6 +14,9 @@ RECOVERY = 30.0
 AFTERWARDS = 4.0
 """For how many seconds after a command the visits show its result."""
 RELEASES = ("deploy", "rollback", "promote", "abort", "env set")
+UPKEEP = ("start", "restart", "scale", "env set")
+"""The commands that leave an app running, and bring no file."""
+INTERRUPTED = 130
 NEW_LEADER = "new leader"
 REMOVAL = "removal"
 """The fault that a node is to its tasks when the owner removes it by force."""
@@ -55,12 +58,13 @@ class Connection(NamedTuple):
 
 @dataclass(eq=False)
 class Command:
-    """A command in a terminal of its own. The owner never interrupts one.
+    """A command in a terminal of its own.
 
     Attributes:
         target: the service, node or volume that it names.
         file: of a deploy or promotion; of a rollback, that of the version that it names.
         dry_run: the notices of `--dry-run` just before it, if the owner asked for those.
+        interrupted: when the owner pressed Ctrl-C. It has `ended` once the cluster is done too.
         result: its last words: the summary, and the failures or the error.
         is_unanswered: it has ended because the cluster was unavailable.
         rolled_back: the services of which it says that they were rolled back.
@@ -74,6 +78,7 @@ class Command:
     file: File | None = None
     dry_run: list[str] | None = None
     lines: list[Line] = field(default_factory=list)
+    interrupted: float = inf
     ended: float = inf
     exit_code: int | None = None
     result: str = ""
@@ -85,6 +90,12 @@ class Command:
 
     def __str__(self) -> str:
         return " ".join(filter(None, (self.verb, self.target, *self.flags)))
+
+    @property
+    def is_refused(self) -> bool:
+        """Whether it has failed with a clear answer, and before its first step."""
+        has_begun = self.is_unanswered or self.lines
+        return self.exit_code == 1 and not has_begun and self.says("wait for it|is being")
 
     def notices(self, until: float = inf) -> list[str]:
         return [line.text for line in self.lines if not line.subject and line.at <= until]
@@ -142,6 +153,32 @@ class Story:
 
     def is_alone(self, command: Command, afterwards: float = 0.0) -> bool:
         return self.changes(command.began, command.ended + afterwards) == [command]
+
+    def first_of_overlap(self, command: Command) -> Command:
+        """Return the command with which an unbroken series of overlapping ones began."""
+        first = self.changes(command.began, command.began)[0]
+        return command if first is command else self.first_of_overlap(first)
+
+    def file_in_force(self, time: float) -> File | None:
+        """Return the file of the last release, if that has succeeded and is known."""
+        releases = self.commands_of("deploy", "rollback", "promote", "abort", until=time)
+        *earlier, last = [None, *(c for c in releases if not c.is_refused)]
+        if last is None or last.exit_code != 0 or last.is_held or last.ended > time:
+            return None
+        may_be_later = any(c and c.ended > last.began and c.says("^Retrying") for c in earlier)
+        return None if may_be_later else last.file
+
+    def stops_in_force(self, time: float) -> list[Command]:
+        """Return the stops and removals after which no command has started all services."""
+        starts = self.commands_of("start", "restart", "deploy", "rollback")
+        done = [c for c in starts if c.exit_code == 0 and not c.target and c.ended <= time]
+        return [
+            stop
+            for stop in self.commands_of("stop", "rm", until=time + AFTERWARDS)
+            if not stop.is_refused
+            for after in [stop.ended if stop.says("^Retrying") else stop.began]
+            if not any(start.began > after for start in done)
+        ]
 
     def files(self, until: float) -> list[File]:
         """Return the files that the owner has asked for so far, oldest first."""
@@ -218,6 +255,12 @@ class Story:
         period = command.began, until
         is_whole = not self.has_broken_node(*period) and not self.closed_nodes(*period)
         return is_whole and self.has_last_word(command)
+
+    def meets_swap(self, command: Command) -> bool:
+        """Whether a command is refused while a rollback replaces the data."""
+        running = self.changes(command.began, command.ended)
+        swaps = [c for c in running if "--with-data" in c.flags and c is not command]
+        return bool(swaps) and command.says(r"data\b.*wait|other data")
 
     def meets_restore(self, command: Command) -> bool:
         """Whether a command is refused, or loses its job, while a restore is at work."""

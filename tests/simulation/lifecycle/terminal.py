@@ -57,6 +57,7 @@ class Terminal:
         rng: random.Random,
     ) -> None:
         self.command = command
+        self.ctrl_c = asyncio.timeout(None)
         self._number = number
         self._managers = managers
         self._truth = truth

@@ -2,8 +2,16 @@
 
 from collections.abc import Iterator
 
-from tests.simulation.lifecycle.project import NODE_MEMORY, is_sound
-from tests.simulation.lifecycle.story import AFTERWARDS, Command, Failure, Story, word
+from tests.simulation.lifecycle.project import NODE_MEMORY, is_sound, urls_in
+from tests.simulation.lifecycle.story import (
+    AFTERWARDS,
+    INTERRUPTED,
+    UPKEEP,
+    Command,
+    Failure,
+    Story,
+    word,
+)
 from tests.simulation.releases.seen import SIDECAR, Flaw, Miss, Reply
 
 Findings = Iterator[tuple[str, str]]
@@ -17,14 +25,19 @@ def check(story: Story) -> Iterator[Failure]:
         if is_whole and command.says("^Retrying: |internal error"):
             yield Failure(1, "request-breaks-off", command.began, f"`{command}` hits an error")
     yield from _restores(story)
+    yield from _older_data(story)
+    yield from _upkeep(story)
     for command in story.commands_of("deploy", "rollback", "promote"):
         checks = [_canary_without_evidence, _reachable_with_errors]
         if command.file is not None and command.exit_code == 0 and not command.is_held:
             checks += [_other_releases, _errors, _sidecars, _connections, _missing_canaries]
+        if command.verb == "deploy" and command.exit_code == INTERRUPTED:
+            checks += [_unfinished]
         if (
             command.verb == "deploy"
             and command.exit_code == 1
             and not story.meets_removal(command)
+            and not story.meets_swap(command)
         ):
             checks += [_failed_without_reason]
         at = min(command.ended, story.ended)
@@ -47,6 +60,82 @@ def _restores(story: Story) -> Iterator[Failure]:
             if story.worked_before(command, url) and not any(r.is_ok for r in replies):
                 sentence = f"`{command}` exited with 0, but {url} does not work"
                 yield Failure(1, "down-after-restore", ended, sentence)
+
+
+def _older_data(story: Story) -> Iterator[Failure]:
+    """`restore --at` brings the data of the first backup, although there are newer ones."""
+    for command in story.commands_of("restore"):
+        if command.exit_code != 0 or "--at" not in command.flags:
+            continue
+        backup = story.commands_of("backup")[0]
+        for new in (v for v in story.volumes if command.began < v.created < command.ended):
+            old = (v for v in story.volumes if v.name == new.name and v.created < backup.ended)
+            saved = {v.schema_at(time) for v in old for time in (backup.began, backup.ended)}
+            if new.restored is not None and new.restored not in saved:
+                sentence = f"`{command}` gives {new.name} schema {new.restored}, not {saved}"
+                yield Failure(1, "other-backup-restored", command.ended, sentence)
+
+
+def _upkeep(story: Story) -> Iterator[Failure]:
+    """After a command without a file, the URLs work, with the releases of the file in force.
+
+    If no file is known to be in force, that holds for the URLs that worked before.
+    """
+    for command in story.commands_of(*UPKEEP):
+        if command.exit_code not in (0, INTERRUPTED) or not story.is_last(command, AFTERWARDS):
+            continue
+        ended, first = command.ended, story.first_of_overlap(command)
+        stops = story.stops_in_force(ended)
+        if stops and (command.verb not in ("start", "restart") or command.target):
+            continue  # it leaves stopped services stopped
+        file, files = story.file_in_force(ended), story.files(ended)
+        if file is not None and is_sound(file):
+            owed = {url: (name, s.release) for name, s in file.items() for url in s.urls}
+        else:
+            before = min([first, *story.stops_in_force(first.began)], key=lambda c: c.began)
+            since = [c.file for c in story.changes(before.began, ended) if c.file]
+            is_owed = all(map(is_sound, since)) and command.exit_code == 0
+            worked = (url for url in story.urls() if story.worked_before(before, url))
+            kept = (u for u in worked if all(u in urls_in(f) for f in (*since, *files[-1:])))
+            owed = dict.fromkeys(kept if is_owed else ())
+        for url, wanted in owed.items():
+            for kind, what in _not_served(story, command, url, wanted):
+                yield Failure(1, kind, ended, f"after `{command}`, {url} {what}")
+
+
+def _not_served(
+    story: Story, command: Command, url: str, wanted: tuple[str, int] | None
+) -> Findings:
+    replies = story.replies(url, command.ended, command.ended + AFTERWARDS)
+    kind = command.verb.replace(" ", "-")
+    if replies and not any(reply.is_ok or _is_excused(reply) for reply in replies):
+        yield f"down-after-{kind}", f"gives {replies[-1]}"
+    for run in (reply.path[0] for reply in replies if reply.path and wanted):
+        if (run.service, run.program.release) != wanted:
+            yield f"other-release-after-{kind}", f"is answered by {run}"
+            return
+
+
+def _is_excused(reply: Reply) -> bool:
+    """A backend without a health check counts as ready. A sidecar has one replica."""
+    if reply.miss is Miss.NOT_LISTENING and reply.name:
+        return not reply.missed.has_check
+    return reply.miss is Miss.NO_SIDECAR and reply.caller.slot != 1
+
+
+def _unfinished(story: Story, command: Command) -> Findings:
+    """The cluster finishes a deploy whose owner has pressed Ctrl-C."""
+    files = story.files(command.began)
+    has_room = sum(service.memory for service in command.file.values()) <= NODE_MEMORY
+    has_orphans = "--remove-orphans" not in command.flags and any(
+        old.keys() - command.file.keys() for old in files
+    )
+    is_owed = is_sound(command.file) and has_room and not has_orphans
+    if is_owed and story.is_last(command, AFTERWARDS):
+        for name, service in command.file.items():
+            for url in service.urls:
+                for _, what in _not_served(story, command, url, (name, service.release)):
+                    yield "unfinished-after-ctrl-c", f"was interrupted, and {url} {what}"
 
 
 def _results(story: Story, command: Command) -> Iterator[tuple[str, str, list[Reply]]]:
@@ -121,7 +210,7 @@ def _missing_canaries(story: Story, command: Command) -> Findings:
     It is enough to say that the service is removed and created again.
     """
     is_expected = command.verb == "deploy" and "--no-canary" not in command.flags
-    if not is_expected or command.says("canary") or not story.is_undisturbed(command):
+    if not is_expected or command.says("canary") or not story.is_last(command):
         return
     for name, service in command.file.items():
         before = story.replies(service.domain, command.began - 1, command.began)

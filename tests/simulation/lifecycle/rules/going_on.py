@@ -1,4 +1,4 @@
-"""A person can always go on: a deploy, rollback, restore, stop or `node rm` takes over.
+"""A person can always go on: the last command takes over from those that still run, and ends.
 
 Its failures count for rule 5, since a refusal leaves the owner waiting. Rule 1 has the deploy.
 """
@@ -6,8 +6,16 @@ Its failures count for rule 5, since a refusal leaves the owner waiting. Rule 1 
 from collections.abc import Iterator
 
 from tests.simulation.lifecycle.project import is_sound
-from tests.simulation.lifecycle.story import AFTERWARDS, Command, Failure, Story
+from tests.simulation.lifecycle.story import (
+    AFTERWARDS,
+    INTERRUPTED,
+    UPKEEP,
+    Command,
+    Failure,
+    Story,
+)
 
+JUDGED = ("deploy", "rollback", "restore", "stop", *UPKEEP)
 LONGEST = 300.0
 """No command that has the last word takes more seconds, with these programs."""
 _JOB_WAIT = 600.0
@@ -22,7 +30,7 @@ _NEEDS_REMOVED_NODE = "node was removed|placement constraints"
 
 
 def check(story: Story) -> Iterator[Failure]:
-    for command in story.commands_of("deploy", "rollback", "restore", "stop", "node rm"):
+    for command in story.commands_of(*JUDGED, "node rm"):
         if not story.has_last_word(command):
             continue
         longest = LONGEST + (_JOB_WAIT if story.awaits_former_worker(command) else 0)
@@ -32,7 +40,7 @@ def check(story: Story) -> Iterator[Failure]:
         elif command.exit_code == 1 and not _may_fail(story, command):
             sentence = f"`{command}` fails: {command.result}"
             yield Failure(5, "command-does-not-take-over", command.ended, sentence)
-        elif command.exit_code == 0 and command.verb == "stop":
+        elif command.exit_code in (0, INTERRUPTED) and command.verb == "stop":
             yield from _stays_stopped(story, command)
 
 
@@ -41,6 +49,12 @@ def _may_fail(story: Story, command: Command) -> bool:
         return True
     if command.is_unanswered and story.faults_in(command.began, command.ended):
         return True  # a restore does not repeat its first requests while no manager leads
+    if story.meets_swap(command):
+        return True
+    if command.verb in UPKEEP:
+        return _upkeep_may_fail(story, command)
+    if "--with-data" in command.flags and not command.lines and command.says("no backup"):
+        return True
     if command.verb not in _NOTHING_TO_DO:
         return False
     if story.removed_nodes(command.began) and command.says(_NEEDS_REMOVED_NODE):
@@ -49,6 +63,15 @@ def _may_fail(story: Story, command: Command) -> bool:
     needs_schema = any(s.schema for file in story.files(command.began) for s in file.values())
     may_meet_mistake = may_meet_mistake or (needs_schema and command.verb == "restore")
     return may_meet_mistake or command.says(_NOTHING_TO_DO[command.verb])
+
+
+def _upkeep_may_fail(story: Story, command: Command) -> bool:
+    """It works if the last release has worked, and no node is gone."""
+    file = story.file_in_force(command.began)
+    if file is None or not is_sound(file) or story.removed_nodes(command.ended):
+        return True
+    name = command.target.partition("=")[0]
+    return bool(name) and name not in file
 
 
 def _stays_stopped(story: Story, stop: Command) -> Iterator[Failure]:

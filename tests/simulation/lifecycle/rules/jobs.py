@@ -94,20 +94,32 @@ def _after_giving_up(story: Story, jobs: list[Run]) -> Iterator[Failure]:
 def _dependencies(story: Story) -> Iterator[Failure]:
     """A command starts a service that did not run only after its dependencies."""
     for command in story.commands_of("deploy", "start"):
-        files = story.files(command.began)
-        is_clear = command.verb == "deploy" or all(file == files[0] for file in files)
-        if not files or not is_clear or not story.is_undisturbed(command):
+        if not story.is_last(command):
             continue
-        for name, service in files[-1].items():
+        for name in sorted({run.service for run in story.runs}):
             runs = [run for run in story.runs_of(name) if run.ended > command.began]
-            if service.is_cron or not runs or not command.began < runs[0].began < command.ended:
+            if not runs or not command.began < runs[0].began < command.ended:
                 continue
             if _is_restart(story, command, runs[0]):
                 continue
-            for needed, condition in service.depends_on.items():
+            for needed, condition in sorted(_conditions(story, command, runs[0])):
                 if not any(_meets(r, condition, runs[0].began) for r in story.runs_of(needed)):
                     sentence = f"`{command}` starts {runs[0]} before {needed} is {condition}"
                     yield Failure(4, "starts-before-dependency", runs[0].began, sentence)
+
+
+def _conditions(story: Story, command: Command, run: Run) -> set[tuple[str, str]]:
+    """Return the dependencies on which all files agree from which a run may come."""
+    files = story.files(command.began)
+    if command.verb == "deploy" and story.is_alone(command):
+        files = [command.file]
+    elif command.verb == "start" and (file := story.file_in_force(command.began)):
+        files = [file]
+    own = (file[run.service] for file in files if run.service in file)
+    same = [service for service in own if service.program == run.program]
+    if not same or any(service.is_cron for service in same):
+        return set()
+    return set.intersection(*(set(service.depends_on.items()) for service in same))
 
 
 def _is_restart(story: Story, command: Command, run: Run) -> bool:
@@ -138,13 +150,13 @@ def _meets(run: Run, condition: str, time: float) -> bool:
 def _emptied_databases(story: Story) -> Iterator[Failure]:
     """After exit 0, a migration that a service awaits has run on the present data."""
     for command in story.commands_of("deploy"):
-        if command.exit_code != 0 or command.is_held or not story.is_undisturbed(command):
+        if command.exit_code != 0 or command.is_held or not story.is_last(command):
             continue
-        file = command.file
+        file, began = command.file, story.first_of_overlap(command).began
         awaited = {n for s in file.values() for n, c in s.depends_on.items() if c == COMPLETED}
         for job in (file[name] for name in sorted(awaited) if file[name].migrates):
             for volume in story.volumes:
-                is_new = command.began <= volume.created <= command.ended
+                is_new = began <= volume.created <= command.ended and volume.restored is None
                 is_its = volume.name.endswith(f"_{file[job.database].volume}")
                 if is_new and is_its and not volume.schema_at(command.ended):
                     sentence = f"`{command}` exited with 0, and left {volume.name} unmigrated"

@@ -139,22 +139,16 @@ def _restore_has_named_it(outage: Outage) -> bool:
     """The plan of a restore lists the services that stop, and those that restart."""
     return any(
         restore.says("stop meanwhile|restart afterwards", word(name), until=outage.began)
-        for restore in outage.commands("restore")
+        for restore in outage.commands("restore", "rollback")
         for name in outage.services
     )
 
 
 def _owner_has_stopped_it(outage: Outage) -> bool:
-    """A stop lasts until a later command has started all services."""
-    story = outage.story
-    for stop in story.commands_of("stop", "rm", until=outage.began)[-1:]:
-        starts = story.commands_of("start", "restart", "deploy", "rollback")
-        after = stop.ended if stop.says("^Retrying") else stop.began
-        ends = (
-            c.ended for c in starts if c.began > after and c.exit_code == 0 and not c.target
-        )
-        return outage.began <= min(ends, default=outage.began) + AFTERWARDS
-    return False
+    """A stop of one service excuses only the URLs that need it."""
+    stops = outage.story.stops_in_force(outage.began - AFTERWARDS)
+    needed = {"", *outage.services, *(run.service for run in outage.before.path)}
+    return any(stop.target in needed for stop in stops)
 
 
 def _owner_has_dropped_the_url(outage: Outage) -> bool:
@@ -298,15 +292,17 @@ def _without_successor(story: Story, run: Run) -> Iterator[Failure]:
 def _stays_down(story: Story, command: Command) -> Iterator[Failure]:
     """After a failed deploy the old release works again, or the command says otherwise."""
     until = command.ended + REPAIR
-    if command.exit_code != 1 or not story.is_undisturbed(command, REPAIR):
+    if command.exit_code != 1 or not story.is_last(command, REPAIR):
         return
-    for url in filter(lambda url: story.worked_before(command, url), story.urls()):
+    first = story.first_of_overlap(command)
+    for url in filter(lambda url: story.worked_before(first, url), story.urls()):
         replies = story.replies(url, until - AFTERWARDS, until)
         if not replies or any(reply.is_ok for reply in replies):
             continue
-        (before,) = story.replies(url, command.began - AFTERWARDS, command.began)[-1:]
+        (before,) = story.replies(url, first.began - AFTERWARDS, first.began)[-1:]
         outage = Outage(story, before, [Visit(url, "", until, until, replies[-1])])
-        if _program_is_at_fault(outage) or _owner_has_dropped_the_url(outage):
+        excuses = _program_is_at_fault, _owner_has_dropped_the_url, _owner_has_stopped_it
+        if any(excuse(outage) for excuse in excuses):
             continue
         is_paused = story.ever(outage.lost, until, lambda service: service.order)
         is_said = outage.stops_first and command.says(word(outage.lost), "down|reach|keeps run")

@@ -13,7 +13,7 @@ _WORDS = re.compile(r"[a-z]{3}")
 
 def check(story: Story) -> Iterator[Failure]:
     for command in story.commands:
-        end = min(command.ended, story.ended)
+        end = min(command.interrupted, command.ended, story.ended)
         for since, until, line in _silences(command, end):
             if until - since > SILENCE:
                 shown = f"only `{line}`" if line else "nothing that is unfinished"
@@ -39,7 +39,8 @@ def _wrong_ports(story: Story, command: Command) -> Iterator[Failure]:
         service, due = command.file.get(run.service), run.listened + SILENCE
         is_own = service and service.domain and service.release == run.program.release
         if is_own and run.program.flaw is Flaw.WRONG_PORT and command.began < run.began:
-            is_waiting = not run.has_check and due < min(run.ended, command.ended, story.ended)
+            ends = command.interrupted, command.ended, story.ended
+            is_waiting = not run.has_check and due < min(run.ended, *ends)
             is_named = command.says(rf"\b{run.port}\b|bad gateway", until=due)
             is_cut_off = command.says("no manager answers", until=due)
             is_excused = is_cut_off or story.has_broken_node(run.began, due)
