@@ -1,17 +1,22 @@
 """Deliberate faults in the product, one or more for each rule, and histories that show them."""
 
+import asyncio
 from collections.abc import Callable
 from typing import NamedTuple
 
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.commands import start
+from manager.apps.intents import selection
 from manager.apps.rollout.reporting.progress import ProgressLines
 from manager.apps.rollout.service_decider import ServiceDecider
+from manager.backup.volume_restore import restore_plan
 from manager.dispatcher.assignments import builder, task_rules
 from manager.orchestration.services import rolling_update
 from manager.orchestration.slots import transitions
 from shoal.common.deploy_checks import answers
+from shoal.model.apps.versions import AppVersion
 from tests.simulation.lifecycle.owner import Owner
 from tests.simulation.lifecycle.project import (
     COMPLETED,
@@ -21,7 +26,7 @@ from tests.simulation.lifecycle.project import (
     changed,
     released,
 )
-from tests.simulation.lifecycle.scripted.setting import SITE, WIKI, Script
+from tests.simulation.lifecycle.scripted.setting import SHOP, SITE, WIKI, Script
 from tests.simulation.releases.seen import Flaw
 
 
@@ -63,6 +68,28 @@ def hide_details(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ProgressLines, "show", show_states)
 
 
+def start_in_the_order_of_the_newest_version(patch: pytest.MonkeyPatch) -> None:
+    def newest(view, app):
+        return max(view.all_keyed(AppVersion, app), key=lambda v: v.number).depends_on
+
+    patch.setattr(selection, "stored_dependencies", newest)
+
+
+def end_a_start_after_its_first_step(patch: pytest.MonkeyPatch) -> None:
+    advance = start.Start._advance
+
+    async def advance_once(self: start.Start, lines: ProgressLines) -> bool:
+        await advance(self, lines)
+        return True
+
+    patch.setattr(start.Start, "_advance", advance_once)
+
+
+def restore_the_newest_backup(patch: pytest.MonkeyPatch) -> None:
+    up_to = restore_plan.up_to
+    patch.setattr(restore_plan, "up_to", lambda entries, _at: up_to(entries, None))
+
+
 async def _healthy_release_on_the_wrong_port(owner: Owner) -> None:
     await owner.deploy(file := changed(SITE, "web", has_check=True, volume="uploads"))
     await owner.deploy(released(file, "web", flaw=Flaw.WRONG_PORT))
@@ -87,6 +114,28 @@ async def _migration_job(owner: Owner) -> None:
     await owner.deploy({"db": DATABASE, "migrate": MIGRATION, "worker": worker})
 
 
+async def _start_after_a_failed_deploy(owner: Owner) -> None:
+    await owner.deploy(file := changed(SHOP, "api", start=3))
+    await owner.deploy(released(file, "web", depends_on={}, flaw=Flaw.CRASHES))
+    await owner.stop()
+    await owner.start()
+
+
+async def _start_during_a_stop(owner: Owner) -> None:
+    await owner.deploy(changed(SHOP, "api", stop=4))
+    owner.meanwhile(owner.stop())
+    await asyncio.sleep(2)
+    await owner.start()
+
+
+async def _restore_of_an_older_backup(owner: Owner) -> None:
+    await owner.deploy(WIKI)
+    await owner.back_up()
+    await owner.deploy(file := released(WIKI, "web"))
+    await owner.deploy(released(file, "web"))
+    await owner.restore("--at")
+
+
 PLANTED = (
     Planted(accept_any_response, _healthy_release_on_the_wrong_port, "url-not-answered"),
     Planted(stop_old_task_first, _new_image, "lost-request"),
@@ -94,4 +143,11 @@ PLANTED = (
     Planted(stop_slow_starts, _slow_migration, "migration-stopped-by-shoal"),
     Planted(ignore_dependencies, _migration_job, "starts-before-dependency"),
     Planted(hide_details, _slow_start, "silent-line"),
+    Planted(
+        start_in_the_order_of_the_newest_version,
+        _start_after_a_failed_deploy,
+        "starts-before-dependency",
+    ),
+    Planted(end_a_start_after_its_first_step, _start_during_a_stop, "down-after-start"),
+    Planted(restore_the_newest_backup, _restore_of_an_older_backup, "other-backup-restored"),
 )

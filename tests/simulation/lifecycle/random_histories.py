@@ -44,13 +44,13 @@ def random_history(seed: int) -> History:
 
 
 async def _script(owner: Owner, seed: int) -> None:
-    """Half of the owners are impatient, and a third of the histories have faults.
+    """Three quarters of the owners are impatient, and a third of the histories have faults.
 
-    Half of the owners also press Ctrl-C, stop single services, and go back to older data.
+    Most impatient owners also press Ctrl-C, stop single services, and go back to older data.
     """
     is_versed = random.Random(f"further {seed}").random() < 0.5
     rng, writer = owner.rng, _Writer(owner, is_versed)
-    is_impatient, has_faults = rng.random() < 0.5, rng.random() < 0.35
+    is_impatient, has_faults = rng.random() < 0.5 or is_versed, rng.random() < 0.35
     first = owner.meanwhile(owner.deploy(writer.sound))
     is_hasty = is_impatient and rng.random() < 0.2
     await asyncio.wait([first], timeout=rng.uniform(0.1, 12) if is_hasty else PATIENCE)

@@ -212,6 +212,17 @@ class Story:
                 closed.discard(command.target)
         return closed
 
+    def lacks_node(self, since: float, until: float) -> bool:
+        """Whether the app has or may need something on a closed node in a period."""
+        closed = self.closed_nodes(since, until)
+        services = [service for file in self.files(until) for service in file.values()]
+        if len(closed) == self.nodes or any(service.memory for service in services):
+            return bool(closed)
+        used = {service.node for service in services}
+        used |= {volume.node for volume in self.volumes if volume.created <= until}
+        used |= {r.node for r in self.runs if r.began <= until and since <= r.ended + RECOVERY}
+        return bool(closed & used)
+
     # -- faults
 
     def faults_in(self, since: float, until: float) -> list[Fault]:
@@ -243,7 +254,9 @@ class Story:
         """
         period = command.began, min(command.ended, self.ended)
         closed = self.closed_nodes(*period) - self.removed_nodes()
-        is_whole = not closed and not self.has_broken_node(*period)
+        is_whole = not (closed and self.lacks_node(*period)) and not self.has_broken_node(
+            *period
+        )
         *earlier, last = self.changes(*period)
         return is_whole and last is command and not any(c.says("^Retrying") for c in earlier)
 
@@ -253,7 +266,7 @@ class Story:
         if until > self.ended or self.changes(command.began, until)[-1] is not command:
             return False
         period = command.began, until
-        is_whole = not self.has_broken_node(*period) and not self.closed_nodes(*period)
+        is_whole = not self.has_broken_node(*period) and not self.lacks_node(*period)
         return is_whole and self.has_last_word(command)
 
     def meets_swap(self, command: Command) -> bool:

@@ -139,7 +139,7 @@ def _restore_has_named_it(outage: Outage) -> bool:
     """The plan of a restore lists the services that stop, and those that restart."""
     return any(
         restore.says("stop meanwhile|restart afterwards", word(name), until=outage.began)
-        for restore in outage.commands("restore", "rollback")
+        for restore in outage.commands("restore")
         for name in outage.services
     )
 

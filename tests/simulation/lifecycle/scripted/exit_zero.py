@@ -20,8 +20,8 @@ from tests.simulation.lifecycle.project import (
     with_backend,
     with_sidecar,
 )
-from tests.simulation.lifecycle.scripted.setting import SHOP, SITE, history
-from tests.simulation.lifecycle.story import NEW_LEADER
+from tests.simulation.lifecycle.scripted.setting import SHOP, SITE, WIKI, history
+from tests.simulation.lifecycle.story import INTERRUPTED, NEW_LEADER
 from tests.simulation.releases.seen import Flaw
 
 
@@ -232,3 +232,22 @@ async def client_is_updated_before_its_new_database_listens(owner: Owner) -> Non
     owner.meanwhile(owner.deploy(file))
     await asyncio.sleep(7)
     assert (await owner.deploy(released(file, "api"))).exit_code == 0
+
+
+@history()
+async def owner_interrupts_each_command(owner: Owner) -> None:
+    await owner.deploy(file := changed(changed(SHOP, "api", start=3), "web", stop=3))
+    for step in (owner.deploy(released(file, "web")), owner.stop(), owner.start()):
+        running = owner.meanwhile(step)
+        await asyncio.sleep(1)
+        owner.press_ctrl_c()
+        assert (await running).exit_code == INTERRUPTED
+
+
+@history()
+async def release_is_rolled_back_with_its_data(owner: Owner) -> None:
+    await owner.deploy(WIKI)
+    await owner.back_up()
+    await owner.deploy(released(WIKI, "web"))
+    assert (await owner.rollback_with_data()).exit_code == 0
+    assert owner.story.volumes[-1].restored == 1
