@@ -16,10 +16,12 @@ from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from tests.polling import until
 from tests.simulation import faults
+from tests.simulation.lifecycle import volume_commands
 from tests.simulation.lifecycle.project import APP, File, differences
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
     INTERRUPTED,
+    MOVE,
     NEW_LEADER,
     REMOVAL,
     Command,
@@ -200,6 +202,13 @@ class Owner:
             for volume in [volume for volume in self.story.volumes if volume.removed == inf]:
                 path = f"/shoal/v1/nodes/{volume.node}/volumes/{volume.name}"
                 await terminal.fetch("DELETE", path)
+        return terminal.command
+
+    async def move_volume(self, name: str) -> Command:
+        """Move a volume to any other node."""
+        nodes = self.rng.sample(list(self.world.hosts), len(self.world.hosts))
+        async with self._terminal(MOVE, name) as terminal:
+            await volume_commands.move(terminal, self.world.programs, name, nodes)
         return terminal.command
 
     # -- commands for nodes

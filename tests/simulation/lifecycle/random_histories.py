@@ -46,7 +46,8 @@ def random_history(seed: int) -> History:
 async def _script(owner: Owner, seed: int) -> None:
     """Three quarters of the owners are impatient, and a third of the histories have faults.
 
-    Most impatient owners also press Ctrl-C, stop single services, and go back to older data.
+    Most impatient owners also press Ctrl-C, stop single services, move volumes, and go back
+    to older data.
     """
     is_versed = random.Random(f"further {seed}").random() < 0.5
     rng, writer = owner.rng, _Writer(owner, is_versed)
@@ -184,9 +185,7 @@ class _Writer:
             owner.restore,
             partial(owner.restore, "--no-backup"),
         ] * has_backup
-        if self._is_versed:
-            steps.append(partial(owner.stop, name))
-            steps += [partial(owner.restore, "--at"), owner.rollback_with_data] * 2 * has_backup
+        steps += self._rare_steps(name) if self._is_versed else ()
         if not (self.sound[name].volume or self.sound[name].owner or self.sound[name].memory):
             steps.append(partial(owner.scale, name, rng.randint(1, 3)))
         if len(owner.world.hosts) > 1 and not story.closed_nodes(now, now):
@@ -195,6 +194,14 @@ class _Writer:
             if node not in owner.world.manager_nodes:
                 steps += [partial(self._remove_node, node)] * 2
         return rng.choice(steps)()
+
+    def _rare_steps(self, name: str) -> Iterator[Callable[[], Step]]:
+        owner, volumes = self._owner, self._owner.story.volumes
+        yield partial(owner.stop, name)
+        if owner.story.commands_of("backup"):
+            yield from [partial(owner.restore, "--at"), owner.rollback_with_data] * 2
+        if volumes and len(owner.world.hosts) > 1:
+            yield from [partial(owner.move_volume, self._rng.choice(volumes).name)] * 3
 
     async def _remove_node(self, node: str) -> None:
         await self._owner.remove_node(node)

@@ -16,6 +16,7 @@ AFTERWARDS = 4.0
 RELEASES = ("deploy", "rollback", "promote", "abort", "env set")
 UPKEEP = ("start", "restart", "scale", "env set")
 """The commands that leave an app running, and bring no file."""
+MOVE = "volume move"
 INTERRUPTED = 130
 NEW_LEADER = "new leader"
 REMOVAL = "removal"
@@ -296,6 +297,11 @@ class Story:
 
     def works(self) -> Iterator[tuple[Volume, Work]]:
         return ((volume, work) for volume in self.volumes for work in volume.works)
+
+    def restored_by(self, command: Command) -> list[Volume]:
+        """Return the volumes that got the data of a backup while a command ran."""
+        new = (v for v in self.volumes if command.began < v.created < command.ended)
+        return [volume for volume in new if volume.restored is not None and not volume.is_copy]
 
     def urls(self) -> list[str]:
         return list(dict.fromkeys(visit.url for visit in self.visits))

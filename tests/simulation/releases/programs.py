@@ -165,6 +165,16 @@ class Programs:
         volume.removed = self._truth.now()
         return True
 
+    def copy_volume(self, name: str, source: NodeID, target: NodeID) -> bool:
+        """Return False if the volume is gone, or a program uses the one on the target."""
+        volume = self.volumes_on(source).get(name)
+        if volume is None or not self.remove_volume(target, name):
+            return False
+        copy = self._volume(target, name)
+        copy.works, copy.restored, copy.is_copy = [*volume.works], volume.restored, True
+        self._truth.say(f"program: {name} is copied from {source} to {target}")
+        return True
+
     def restore_volume(self, node: NodeID, name: str, schema: int) -> bool:
         """Give a volume the data of a backup. Return False if a program uses the volume."""
         if not self.remove_volume(node, name):

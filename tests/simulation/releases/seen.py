@@ -134,6 +134,7 @@ class Volume:
 
     Attributes:
         restored: the schema of the backup from which it has its data, if it has.
+        is_copy: it has moved here, with all that was written into it.
     """
 
     name: str
@@ -142,6 +143,7 @@ class Volume:
     removed: float = inf
     works: list[Work] = field(default_factory=list)
     restored: int | None = None
+    is_copy: bool = False
 
     @property
     def is_empty(self) -> bool:

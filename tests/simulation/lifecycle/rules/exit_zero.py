@@ -6,6 +6,7 @@ from tests.simulation.lifecycle.project import NODE_MEMORY, is_sound, urls_in
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
     INTERRUPTED,
+    MOVE,
     UPKEEP,
     Command,
     Failure,
@@ -51,8 +52,8 @@ def _restores(story: Story) -> Iterator[Failure]:
     for command in story.commands_of("restore"):
         if command.exit_code != 0:
             continue
-        began, ended = command.began, command.ended
-        if not any(v.restored is not None and began < v.created < ended for v in story.volumes):
+        ended = command.ended
+        if not story.restored_by(command):
             yield Failure(1, "nothing-restored", ended, f"`{command}` has replaced no data")
         is_clear = story.is_last(command, AFTERWARDS)
         for url in story.urls() if is_clear and all(map(is_sound, story.files(ended))) else ():
@@ -68,10 +69,10 @@ def _older_data(story: Story) -> Iterator[Failure]:
         if command.exit_code != 0 or "--at" not in command.flags:
             continue
         backup = story.commands_of("backup")[0]
-        for new in (v for v in story.volumes if command.began < v.created < command.ended):
+        for new in story.restored_by(command):
             old = (v for v in story.volumes if v.name == new.name and v.created < backup.ended)
             saved = {v.schema_at(time) for v in old for time in (backup.began, backup.ended)}
-            if new.restored is not None and new.restored not in saved:
+            if new.restored not in saved:
                 sentence = f"`{command}` gives {new.name} schema {new.restored}, not {saved}"
                 yield Failure(1, "other-backup-restored", command.ended, sentence)
 
@@ -81,7 +82,7 @@ def _upkeep(story: Story) -> Iterator[Failure]:
 
     If no file is known to be in force, that holds for the URLs that worked before.
     """
-    for command in story.commands_of(*UPKEEP):
+    for command in story.commands_of(*UPKEEP, MOVE):
         if command.exit_code not in (0, INTERRUPTED) or not story.is_last(command, AFTERWARDS):
             continue
         ended, first = command.ended, story.first_of_overlap(command)

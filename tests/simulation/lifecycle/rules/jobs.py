@@ -64,8 +64,7 @@ def _each_minute(story: Story, jobs: list[Run]) -> Iterator[Failure]:
 def _under_a_restore(story: Story, jobs: list[Run]) -> Iterator[Failure]:
     """A job that ran when a restore began has ended before the data is replaced."""
     for command in story.commands_of("restore"):
-        restored = (v.created for v in story.volumes if v.restored is not None)
-        swaps = [time for time in restored if command.began < time < command.ended]
+        swaps = [volume.created for volume in story.restored_by(command)]
         for run in (run for run in jobs if swaps and run.runs_at(command.began)):
             is_known_job = story.ever(run.service, run.began, lambda s: s.is_cron or s.migrates)
             is_reachable = not story.has_broken_node(command.began, min(swaps))

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from math import inf
 
-from tests.simulation.lifecycle.story import RELEASES, Failure, Story, word
+from tests.simulation.lifecycle.story import MOVE, RELEASES, Failure, Story, word
 from tests.simulation.releases.seen import End, Kind, Volume, Work
 
 NOTICED = 2.0
@@ -39,7 +39,7 @@ def _ended_silently(story: Story, _volume: Volume, work: Work) -> Iterator[Failu
     if not work.was_cut_off or story.faults_in(run.began, run.ended):
         return
     later = story.commands_of(
-        *RELEASES, "restart", "stop", "drain", "scale", "restore", until=run.ended
+        *RELEASES, "restart", "stop", "drain", "scale", "restore", MOVE, until=run.ended
     )
     later = [
         c for c in later if c.began > run.began and (c.verb != "drain" or c.target == run.node)

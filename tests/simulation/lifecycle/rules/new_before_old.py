@@ -6,6 +6,7 @@ from itertools import dropwhile
 
 from tests.simulation.lifecycle.story import (
     AFTERWARDS,
+    MOVE,
     RELEASES,
     Command,
     Failure,
@@ -144,6 +145,11 @@ def _restore_has_named_it(outage: Outage) -> bool:
     )
 
 
+def _its_volume_moves(outage: Outage) -> bool:
+    has_volume = outage.story.ever(outage.lost, outage.began, lambda service: service.volume)
+    return has_volume and bool(outage.commands(MOVE))
+
+
 def _owner_has_stopped_it(outage: Outage) -> bool:
     """A stop of one service excuses only the URLs that need it."""
     stops = outage.story.stops_in_force(outage.began - AFTERWARDS)
@@ -215,6 +221,7 @@ EXCUSES = (
     _gap_was_announced,
     _lack_of_room_was_said,
     _restore_has_named_it,
+    _its_volume_moves,
     _owner_has_stopped_it,
     _owner_has_dropped_the_url,
     _program_is_at_fault,

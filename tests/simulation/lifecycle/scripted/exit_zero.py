@@ -251,3 +251,14 @@ async def release_is_rolled_back_with_its_data(owner: Owner) -> None:
     await owner.deploy(released(WIKI, "web"))
     assert (await owner.rollback_with_data()).exit_code == 0
     assert owner.story.volumes[-1].restored == 1
+
+
+@history(nodes=2)
+async def database_moves_during_a_deploy(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    (old,) = owner.story.volumes
+    deploy = owner.meanwhile(owner.deploy(released(file, "web"), "--no-canary"))
+    await asyncio.sleep(1)
+    assert (await owner.move_volume(old.name)).exit_code == 0
+    assert (await deploy).exit_code == 0
+    assert owner.story.runs_of("db")[-1].node != old.node
