@@ -6,7 +6,11 @@ from typing import NamedTuple
 
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
-from manager.orchestration.scheduler.volume_claims import report_of, shared_plugins
+from manager.orchestration.scheduler.volume_claims import (
+    is_abandoned,
+    report_of,
+    shared_plugins,
+)
 from manager.orchestration.scheduler.volume_holds import mounted_volumes
 from manager.state.view import View
 from manager.state.writer_handover import has_started
@@ -27,7 +31,7 @@ from shoal.model.volumes.local_volumes import (
     volume_mounts,
     volumes_of_slot,
 )
-from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
+from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, claim_name
 
 _NAMED = 3
 
@@ -49,6 +53,7 @@ class VolumeRows:
         self._mounted = set(_uses(before, self._services))
         has_volumes = self._mounted or any(volume_mounts(spec) for spec in specs)
         self._places = _places(before) if has_volumes else {}  # which reads every task
+        self._claims = [c for n in self._services for c in before.all_keyed(VolumeClaim, n)]
 
     def planned(self, later: View, external: Iterable[str] = ()) -> tuple[PlannedVolume, ...]:
         """Return a row for each volume of the services, sorted by name."""
@@ -70,10 +75,22 @@ class VolumeRows:
                         kind="volume", name=name, state=state, detail=row.details, done=True
                     )
 
+    def _known_nodes(self, later: View, name: str) -> frozenset[NodeID]:
+        """Return the nodes that had a volume, or to which a move or restore has brought it."""
+        nodes = set(self._places.get(name, ()))
+        for old in [c for c in self._claims if c.volume == name and c.node_id in nodes]:
+            new = later.keyed(VolumeClaim, claim_name(old.service, old.slot, name))
+            service = later.service_named(old.service)
+            if new is None or service is None or new.node_id == old.node_id:
+                continue
+            if not is_abandoned(later, service.spec, old.node_id, old.hostname):
+                nodes = nodes - {old.node_id} | {new.node_id}
+        return frozenset(nodes)
+
     def _row(
         self, view: View, name: str, uses: list[_Use], *, is_external: bool
     ) -> PlannedVolume:
-        mount, known = uses[0].mount, self._places.get(name, frozenset())
+        mount, known = uses[0].mount, self._known_nodes(view, name)
         used = {use.node for use in uses if use.node is not None}
         is_shared = shared_plugins(view)
         is_pinned = any(mount.source in local_volumes(u.service.spec, is_shared) for u in uses)

@@ -261,4 +261,5 @@ async def database_moves_during_a_deploy(owner: Owner) -> None:
     await asyncio.sleep(1)
     assert (await owner.move_volume(old.name)).exit_code == 0
     assert (await deploy).exit_code == 0
+    assert not deploy.result().says(f"volume {old.name}", "Created")
     assert owner.story.runs_of("db")[-1].node != old.node
