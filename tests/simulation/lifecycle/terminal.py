@@ -113,6 +113,7 @@ class Terminal:
                 return await self._with_yes(f"{APP_PATH}/{path}", body)
             except ClusterError as error:
                 if not isinstance(error, Unavailable) or not attempts_left:
+                    self.command.is_unanswered = isinstance(error, Unavailable)
                     return self.exit(1, str(error))
                 self.show(f"Retrying: {error}")
                 await asyncio.sleep(_RETRY_SECONDS)
