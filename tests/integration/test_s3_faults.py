@@ -1,11 +1,13 @@
 """The S3 client against a proxy that simulates hosted stores' restrictions and faults."""
 
+import asyncio
 import base64
 import hashlib
 import io
 import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import timedelta
 
 import aiohttp
 import pytest
@@ -14,6 +16,8 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 from yarl import URL
 
+from manager.backup.storage.repository_files import RepositoryFiles
+from manager.backup.storage.repository_server import Permission, RepositoryServer
 from shoal.common.aio.backoff import Backoff
 from shoal.common.backup import s3
 from shoal.common.backup.s3_retries import RetryPolicy
@@ -42,6 +46,7 @@ class Proxy:
         self.ranges: list[str] = []
         self.ignores_ranges = False
         self.aborted = False
+        self.abort_seconds = 0.0
 
     async def answer(self, request: web.Request) -> web.StreamResponse:
         body, kind = await request.read(), request.method
@@ -54,6 +59,7 @@ class Proxy:
         if " " in fault:
             status, code = fault.split()
             return web.Response(status=int(status), text=f"<Error><Code>{code}</Code></Error>")
+        await asyncio.sleep(self.abort_seconds * (kind == "DELETE"))
         self.aborted |= kind == "DELETE" and "uploadId" in request.query
         if "partNumber" in request.query:
             self.part_sizes.append(len(body))
@@ -171,3 +177,45 @@ async def test_download_fails_if_the_file_is_replaced(bucket: Destination) -> No
 def test_default_retries_last_two_minutes_unless_store_never_responded() -> None:
     assert sum(RetryPolicy().delays(has_answered=True)) >= 120
     assert 5 <= sum(RetryPolicy().delays(has_answered=False)) < 20
+
+
+async def test_upload_whose_content_fails_is_aborted(bucket: Destination) -> None:
+    async def cut() -> AsyncIterator[bytes]:
+        yield bytes(3 * _PART)
+        raise ConnectionResetError
+
+    async with proxied(bucket) as (proxy, storage):
+        with pytest.raises(ConnectionResetError):
+            await storage.write("file", cut())
+        assert proxy.aborted
+
+
+async def test_job_ends_only_after_its_stalled_upload_is_aborted(bucket: Destination) -> None:
+    async with proxied(bucket) as (proxy, storage):
+        proxy.abort_seconds = 0.3
+        server = RepositoryServer(RepositoryFiles(storage, "v"), Permission.APPEND, print)
+        login = base64.b64encode(f"shoal:{server.token}".encode()).decode()
+        async with server.listening() as port:
+            _, restic = await asyncio.open_connection("127.0.0.1", port)
+            head = f"POST /data/{'0' * 64} HTTP/1.1\r\nHost: h\r\nContent-Length: 9999\r\n"
+            restic.write(f"{head}Authorization: Basic {login}\r\n\r\n".encode() + bytes(5000))
+            while not proxy.part_sizes:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        restic.close()
+        assert proxy.aborted
+
+
+async def test_only_old_uploads_of_the_named_files_are_aborted(bucket, monkeypatch) -> None:
+    async def open_uploads() -> list[str]:
+        listed = await storage._document("GET", "", {"uploads": ""})
+        return sorted(key.text for key in listed.iterfind("{*}Upload/{*}Key"))
+
+    async with proxied(replace(bucket, location="s3://bucket/p")) as (_, storage):
+        keys = ["p/other", "p/volumes/a", "p/volumes/b", "q/volumes/a"]
+        for key in keys:
+            await storage._document("POST", key, {"uploads": ""})
+        await storage.abort_abandoned(("volumes/",))
+        assert await open_uploads() == keys
+        monkeypatch.setattr(s3, "_ABANDONED_AFTER", timedelta(minutes=-1))
+        await storage.abort_abandoned(("volumes/",))
+        assert await open_uploads() == ["p/other", "q/volumes/a"]

@@ -1,6 +1,7 @@
 """Creates backup files and prunes old scheduled ones at their destination."""
 
-from collections.abc import AsyncIterator, Container
+import asyncio
+from collections.abc import AsyncIterator, Container, Sequence
 from datetime import datetime
 
 import msgspec
@@ -9,6 +10,7 @@ import structlog
 from manager.backup.cluster.snapshot import take_snapshot
 from manager.backup.storage.directory_check import mark_directory
 from manager.backup.storage.places import OpenStorage
+from manager.backup.storage.repository_files import APPS, VOLUMES
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from shoal.common.backup.encryption import encrypt
@@ -19,10 +21,12 @@ from shoal.common.clock import Clock
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.known_directories import KnownDirectory
 from shoal.model.cluster_backups import BackupSchedule, Credentials, Destination
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.ids import ClusterID
 
 _log = structlog.get_logger(__name__)
+
+_ABORT_SECONDS = 30
 
 
 class BackupFiles:
@@ -75,6 +79,7 @@ class BackupFiles:
                 await prune(schedule.spec.keep)  # a lower `keep` makes room for the retry
                 raise
             await prune(schedule.spec.keep - 1)
+            await _abort_if_allowed(storage, (prefix_of(self._cluster), VOLUMES, APPS))
         return f"{destination.location.rstrip('/')}/{name}"
 
     async def mark(self, destination: Destination) -> KnownDirectory:
@@ -104,3 +109,12 @@ async def _delete_if_allowed(storage: Storage, name: str) -> None:
         await storage.delete(name)
     except FailedPrecondition as error:
         _log.warning("old backup not deleted", name=name, reason=str(error))
+
+
+async def _abort_if_allowed(storage: Storage, prefixes: Sequence[str]) -> None:
+    """Free the parts that a killed manager has left. The backup is complete without that."""
+    try:
+        async with asyncio.timeout(_ABORT_SECONDS):
+            await storage.abort_abandoned(prefixes)
+    except (ClusterError, TimeoutError) as error:
+        _log.warning("abandoned uploads not aborted", reason=str(error) or "timeout")

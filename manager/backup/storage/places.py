@@ -1,6 +1,13 @@
 """Opens the places of backups, and refuses writes that would go to the wrong one."""
 
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Sequence,
+)
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 
@@ -56,6 +63,10 @@ class _Guarded:
     async def delete(self, name: str) -> None:
         self._check()
         await self._storage.delete(name)
+
+    async def abort_abandoned(self, prefixes: Sequence[str]) -> None:
+        self._check()
+        await self._storage.abort_abandoned(prefixes)
 
     def read(
         self, name: str, offset: int = 0, length: int | None = None

@@ -94,6 +94,7 @@ class RepositoryServer:
         self._authorization = b"Basic " + base64.b64encode(f"shoal:{self.token}".encode())
         self._own_locks: set[str] = set()
         self._unindexed_packs: set[str] = set()
+        self._uploads: set[asyncio.Event] = set()
         self._sizes: dict[str, dict[str, int]] = {}
 
     @asynccontextmanager
@@ -122,6 +123,8 @@ class RepositoryServer:
                 for kind, names in ((LOCKS, self._own_locks), (DATA, self._unindexed_packs)):
                     for name in tuple(names):
                         await self._files.delete(kind, name)
+                for ended in tuple(self._uploads):  # a cut one needs the storage for its abort
+                    await ended.wait()
         except (ClusterError, TimeoutError) as error:
             _log.warning("job not cleaned up", repository=self._files.folder, reason=str(error))
 
@@ -227,7 +230,12 @@ class RepositoryServer:
             self._unindexed_packs.clear()
         elif kind in (LOCKS, DATA) and await self._files.size(kind, name) is None:
             (self._own_locks if kind == LOCKS else self._unindexed_packs).add(name)
-        await self._files.write(kind, name, _verified_body(request, kind, name))
+        self._uploads.add(ended := asyncio.Event())
+        try:
+            await self._files.write(kind, name, _verified_body(request, kind, name))
+        finally:
+            self._uploads.remove(ended)
+            ended.set()
         self.stored_packs += kind == DATA
 
 

@@ -5,7 +5,7 @@ import errno
 import itertools
 import os
 import sys
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -112,6 +112,9 @@ class Directory:
     async def delete(self, name: str) -> None:
         with _errors("delete", self._path / name):
             await self._call("delete", str(self._path / name))
+
+    async def abort_abandoned(self, prefixes: Sequence[str]) -> None:
+        """A directory has no hidden uploads: `sizes` lists its `PARTIAL` files."""
 
     @asynccontextmanager
     async def _file(self, verb: str, path: Path) -> AsyncIterator[int]:

@@ -10,9 +10,9 @@ import hashlib
 import hmac
 import io
 import re
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from html import escape
 from http import HTTPStatus
 from urllib.parse import quote, urlencode
@@ -23,6 +23,7 @@ from typing_extensions import override
 from yarl import URL
 
 from shoal.common.aio.copy_watch import note_activity
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.s3_retries import RetryPolicy, is_full, is_temporary
 from shoal.common.backup.storage_full import StorageFull
@@ -48,6 +49,7 @@ _MAX_PART_BYTES = 84 << 20  # 880 GB in total
 _TAIL_BYTES = 64
 _REQUEST_SECONDS = 900  # from the last bytes that were sent until the response
 _ABORT_SECONDS = 10
+_ABANDONED_AFTER = timedelta(days=1)
 _MAX_RETRY_AFTER_SECONDS = 60.0
 _RETRIES = RetryPolicy()
 _ANSWER_BYTES = 4 << 20
@@ -163,13 +165,32 @@ class Bucket:
         upload = {"uploadId": begun.findtext("{*}UploadId", "")}
         try:
             await self._upload_parts(key, upload, reader)
-        except (ClusterError, asyncio.CancelledError) as error:
+        except BaseException as error:
             try:
-                async with asyncio.timeout(_ABORT_SECONDS):
-                    await self._call("DELETE", key, upload)
+                await uninterrupted(self._abort(key, upload))
             except (ClusterError, TimeoutError) as failure:
                 error.add_note(f"its parts are left in the store: {failure_reason(failure)}")
             raise
+
+    async def _abort(self, key: str, upload: Mapping[str, str]) -> None:
+        with suppress(_NoSuchUpload):
+            async with asyncio.timeout(_ABORT_SECONDS):
+                await self._call("DELETE", key, upload)
+
+    async def abort_abandoned(self, prefixes: Sequence[str]) -> None:
+        """Reads one page of up to 1,000 uploads for each prefix; a later call gets the rest."""
+        limit = f"{self._clock.now() - _ABANDONED_AFTER:%Y-%m-%dT%H:%M:%S}"
+        for prefix in (self._prefix + prefix for prefix in prefixes):
+            try:
+                page = await self._document("GET", "", {"uploads": "", "prefix": prefix})
+            except _NoSuchUpload:  # how some stores say that there is none
+                continue
+            for node in page.iterfind("{*}Upload"):
+                key, begun = node.findtext("{*}Key", ""), node.findtext("{*}Initiated", "")
+                upload = node.findtext("{*}UploadId", "")
+                if upload and key.startswith(prefix) and "" < begun < limit:
+                    with suppress(_NoSuchUpload):
+                        await self._call("DELETE", key, {"uploadId": upload})
 
     async def _upload_parts(
         self, key: str, upload: dict[str, str], reader: ChunkReader

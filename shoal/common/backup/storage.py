@@ -1,6 +1,6 @@
 """Storage backends for backup files: a directory, or a prefix in an S3 bucket."""
 
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Sequence
 from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Protocol
@@ -42,6 +42,10 @@ class Storage(Protocol):
         ...
 
     async def delete(self, name: str) -> None: ...
+
+    async def abort_abandoned(self, prefixes: Sequence[str]) -> None:
+        """Abort the uploads of such names that began over a day ago. No listing shows them."""
+        ...
 
 
 @asynccontextmanager
