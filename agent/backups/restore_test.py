@@ -5,8 +5,8 @@ import os
 import random
 import re
 import shutil
-from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -34,9 +34,10 @@ from agent.engine.engine import Engine
 from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import staging_directory
 from agent.images.store import ImageStore
-from shoal.common.aio.copy_watch import begin_counting, in_watched_thread
+from shoal.common.aio.copy_watch import begin_counting, in_watched_thread, watching_writeback
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
+from shoal.common.linux import libc
 from shoal.common.linux.background_work import background_cgroup
 from shoal.model.backups.volume_jobs import DumpLoader, RestoreJob, RestoreTestJob, Tested
 from shoal.model.errors import (
@@ -57,6 +58,13 @@ Restore = Callable[[RestoreJob, Restic, Path, Report], Awaitable[object]]
 _RESERVE_BYTES, _RESERVE_FRACTION = 2 * 10**9, 0.1
 _LEAST_MEMORY = 128 << 20
 _EXHAUSTED = re.compile("out of memory|cannot allocate memory|no space left", re.IGNORECASE)
+_DISK_FAULT = re.compile(
+    "input/output error|read-only file system|disk quota exceeded|structure needs cleaning"
+    "|too many open files|file too large",
+    re.IGNORECASE,
+)
+_REFUSED_TO_RESTIC = re.compile("operation not (permitted|supported)|permission denied")
+"""restic runs as root, so only the node's file system refuses it."""
 _NO_ACCESS = re.compile(
     "access denied|authentication|auth error|unauthorized|no password|password is unknown"
     '|role ".*" does not exist|the image has no|needs the command CONFIG',
@@ -90,7 +98,10 @@ class RestoreTest:
         """Return the result. Only an error that the backup may have caused is a failure."""
         await restic.run("version")  # its absence is not the backup's fault
         try:
-            async with staging_directory(self._engine) as directory:
+            async with (
+                staging_directory(self._engine) as directory,
+                _blaming_lost_writes(directory),
+            ):
                 return Tested(checked=await self._test(restic, restore, directory))
         except (FailedPrecondition, Conflict) as error:
             return self._judged(error)
@@ -102,6 +113,8 @@ class RestoreTest:
         text = printable(str(error))
         if _EXHAUSTED.search(text):
             return Tested(obstacle=f"the test lacked memory or disk space: {text}")
+        if fault := _fault_of_disk(error):
+            return Tested(obstacle=f"the node's disk has failed the test ({fault}): {text}")
         if is_temporary(error):
             return Tested(obstacle=text)
         if isinstance(error, ResticError):
@@ -218,6 +231,32 @@ class RestoreTest:
                     f" data in {printable(os.path.join(loader.path, found.path))}"
                 )
         return f"{database.name} started, with {', '.join(script.warnings)}"
+
+
+def _fault_of_disk(error: ClusterError) -> str:
+    """Return the words of an error that blame the node. A storage's error never gets here."""
+    if isinstance(error, ResticError):  # its message has only the last lines
+        found = _DISK_FAULT.search(error.output) or _REFUSED_TO_RESTIC.search(error.output)
+    else:
+        found = _DISK_FAULT.search(str(error))
+    return found[0].lower() if found else ""
+
+
+@asynccontextmanager
+async def _blaming_lost_writes(directory: Path) -> AsyncIterator[None]:
+    """Restored files look damaged if the disk has dropped a write that it had accepted."""
+    descriptor = await asyncio.to_thread(os.open, directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        yield
+    except (FailedPrecondition, Conflict) as error:
+        try:
+            with watching_writeback():
+                await asyncio.to_thread(libc.sync_file_system_of, descriptor, directory)
+        except OSError as lost:
+            raise Unavailable(f"the node's disk has lost a write: {lost.strerror}") from error
+        raise
+    finally:
+        os.close(descriptor)
 
 
 def _reserve(directory: Path) -> int:

@@ -1,5 +1,6 @@
 """A restore test reaches nothing that runs, and blames the backup only for its own faults."""
 
+import errno
 import os
 import tempfile
 from pathlib import Path
@@ -14,6 +15,7 @@ from agent.backups.isolation import isolated
 from agent.backups.loading_container import loading_request
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.backup.restic import ResticError
+from shoal.common.linux import libc
 from shoal.model.access.privileges import of_host_config
 from shoal.model.apps.files.project_binds import TRACKED_LABEL
 from shoal.model.assignment import AssignedTask
@@ -142,12 +144,24 @@ async def test_error_of_the_backup_is_a_failure(result, error, targets) -> None:
         (FailedPrecondition("the temporary db exited with 137: out of memory"), (), "lacked"),
         (FailedPrecondition("the temporary db exited with 1: no key"), ("/tls",), "need /tls"),
         (LOAD_ERROR, ("/etc/db.conf",), "may need /etc/db.conf"),
+        (ResticError("restore", 1, "write /s/a: input/output error"), (), "input/output"),
+        (ResticError("restore", 1, "mkdir /s/a: read-only file system"), (), "read-only"),
+        (ResticError("restore", 1, "lchown /s/a: operation not permitted"), (), "permitted"),
+        (ResticError("restore", 1, "a: file too large\na 1\na 2\na 3\na 4"), (), "too large"),
+        (FailedPrecondition("could not extend file: Disk quota exceeded"), (), "quota"),
     ],
 )
 async def test_error_of_the_surroundings_is_no_failure(result, error, targets, reason) -> None:
     tested = await result(error, *targets)
     assert reason in tested.obstacle
     assert not tested.failure
+
+
+async def test_error_after_the_disk_has_lost_a_write_is_no_failure(result, monkeypatch) -> None:
+    lost = OSError(errno.EIO, os.strerror(errno.EIO))
+    monkeypatch.setattr(libc, "sync_file_system_of", Mock(side_effect=lost))
+    tested = await result(LOAD_ERROR)
+    assert ("lost a write" in tested.obstacle, tested.failure) == (True, "")
 
 
 async def test_backup_that_would_fill_the_disk_is_not_fetched(result, monkeypatch) -> None:
