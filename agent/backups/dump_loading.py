@@ -53,6 +53,7 @@ class _OtherFiles:
         self.own = own
         self.outer = directory / "restored" / FILES_DIRECTORY
         self.inner = directory / "inner"
+        self.warnings = set[str]()
 
     def has(self, name: str) -> bool:
         return os.path.lexists(self.inner / name)
@@ -60,7 +61,9 @@ class _OtherFiles:
     async def fetch(self) -> None:
         await uninterrupted(in_watched_thread(other_files.remove, self._directory))
         self.outer.parent.mkdir(parents=True)
-        await snapshots.restore_files(self._restic, self.content.other_files, self.outer.parent)
+        await snapshots.restore_files(
+            self._restic, self.content.other_files, self.outer.parent, warn=self.warnings.add
+        )
         await uninterrupted(
             in_watched_thread(
                 other_files.take_out, self.outer, self.content.directory, self.own, self.inner
@@ -160,7 +163,7 @@ class DumpLoading:
                 *await self._load_first(load, saved, target),
                 f"the server was set up without the backup's other files, because {error}",
             )
-        return (*warnings, *map(_set_aside_warning, self._set_aside))
+        return (*warnings, *saved.warnings, *map(_set_aside_warning, self._set_aside))
 
     async def _load_first(
         self, load: Callable[[], Awaitable[tuple[str, ...]]], saved: _OtherFiles, target: Path

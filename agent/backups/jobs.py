@@ -234,10 +234,11 @@ class VolumeJobs:
     ) -> tuple[str, ...]:
         if job.format is None or job.loader is None:
             report("restoring files")
+            warnings: list[str] = []
             await snapshots.restore_files(
-                restic, job.snapshot, directory, size=job.size or None
+                restic, job.snapshot, directory, size=job.size or None, warn=warnings.append
             )
-            return ()
+            return tuple(warnings)
         (target := directory / FILES_DIRECTORY).mkdir()
         images = self._images()
         loading = DumpLoading(self._engine, self._store, images, job.loader, job.format, report)

@@ -50,7 +50,7 @@ def _is_database(path: str) -> bool:
 
 
 def _damage_of_link(path: str) -> str:
-    """Find what restic 0.14 leaves of a target that is not UTF-8: it replaces those bytes."""
+    """Find a target that is not UTF-8, which restic 0.14 has changed and no name has mended."""
     if not os.path.islink(path) or os.path.exists(path):
         return ""
     if "\ufffd".encode() not in os.readlink(os.fsencode(path)):

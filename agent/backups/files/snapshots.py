@@ -1,7 +1,7 @@
 """Saves a volume's files or a dump as a restic snapshot, and restores the files."""
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
@@ -9,10 +9,12 @@ from pathlib import Path
 import msgspec
 
 from agent.backups.files.holes import punch_holes
+from agent.backups.files.link_targets import mend_links
 from agent.backups.files.listing import ListedFile
 from agent.backups.files.read_errors import ReadErrors
 from agent.backups.files.sparse_files import largest_files, restore_sparsely
 from agent.backups.files.sqlite_copies import SqliteCopies
+from agent.disk.xfs_attributes import ACL_ALIASES
 from shoal.common.aio.child_processes import isolated_python
 from shoal.common.aio.copy_watch import begin_counting, in_watched_thread
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -27,6 +29,7 @@ from shoal.common.error_text import printable
 from shoal.common.linux.disk_space import room_of
 from shoal.model.backups.volume_jobs import IncompleteSnapshot
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.wording import first_names
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotContent
 
 _VIEW = Path(__file__).with_name("view_program.py")
@@ -122,14 +125,18 @@ async def restore_files(
     *,
     only: Sequence[str] = (),
     size: int | None = None,
+    warn: Callable[[str], None] | None = None,
 ) -> Path:
     """Restore a snapshot into an empty directory; return the volume's directory in it.
 
-    `size` is that of the snapshot, if it is known.
+    `size` is that of the snapshot, if it is known. `warn` is told of links that stay broken.
     """
-    can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
+    flags = await restic.run("restore", "--help")
+    can_skip_zeros = b"--sparse" in flags  # since 0.15
     arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
     arguments += tuple(f"--include={pattern}" for pattern in only)
+    if b"--exclude-xattr" in flags:  # restic 0.18 removes the attributes that a snapshot lacks
+        arguments += tuple(f"--exclude-xattr={name}" for name in ACL_ALIASES)
     large: list[ListedFile] = []
     if not can_skip_zeros and not only:
         room = (await asyncio.to_thread(room_of, directory)).usable
@@ -146,6 +153,12 @@ async def restore_files(
     if not can_skip_zeros:
         await uninterrupted(in_watched_thread(punch_holes, restored))
         await restore_sparsely(restic, snapshot, large, directory)
+    broken = await uninterrupted(in_watched_thread(mend_links, restored))
+    if broken and warn is not None:
+        warn(
+            "restic before 0.16.1 cannot store the target of a symbolic link if it is not"
+            f" UTF-8. Create these links again: {printable(first_names(broken, 10))}"
+        )
     return restored
 
 

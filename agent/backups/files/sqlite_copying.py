@@ -14,7 +14,7 @@ import stat
 import sys
 import time
 from collections.abc import Iterable
-from contextlib import closing
+from contextlib import closing, suppress
 from urllib.parse import quote
 
 from agent.disk.confinement import confine
@@ -31,18 +31,43 @@ def copy_all(
     """Copy the databases, given by path and descriptor; return the text of `copies.json`."""
     copied: dict[str, str] = {}
     mounted: dict[str, list[str] | None] = json.loads(mounts)
+    linked: dict[tuple[int, int], list[str]] = {}  # the copies of each file's hard links
+    complete = set[tuple[int, int]]()
     for number, (path, descriptor) in enumerate(databases):
         copy = os.path.join(copies, str(number))
+        found = os.fstat(descriptor)
+        others = linked.setdefault(inode := (found.st_dev, found.st_ino), [])
+        # A journal belongs to the one name by which the program has opened the database.
+        is_used = path in mounted or _has_journal(os.path.join(volume, path))
+        if others and (inode in complete or not is_used):
+            os.link(others[0], copy)
+            others.append(copy)
+            copied[str(number)] = path
+            continue
         seen = mounted.get(path)
         if seen and not os.path.ismount(seen[0]):  # the container has just exited
             seen = None
         if _copy_in_child(volume, path, copy, seen):
             _copy_metadata(descriptor, copy)
+            for other in others:
+                os.unlink(other)
+                os.link(copy, other)
+            others.append(copy)
+            if is_used:
+                complete.add(inode)
             copied[str(number)] = path
             has_log = os.pread(descriptor, 1, _MODE_OFFSET) == _WAL_MODE
             if has_log and path in mounted and not seen:
                 _report(path, None)
     return json.dumps(copied)
+
+
+def _has_journal(database: str) -> bool:
+    for suffix in ("-wal", "-journal"):
+        with suppress(OSError):
+            if os.lstat(database + suffix).st_size:
+                return True
+    return False
 
 
 def _report(path: str, reason: str | None) -> None:

@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 from agent.disk.tree_removal import remove_tree
+from agent.disk.xfs_attributes import ACL_ALIASES
 from agent.volumes.moving.directories import Directories, checked, path_of
 from agent.volumes.moving.inventory import Inventory
 from agent.volumes.moving.messages import (
@@ -181,10 +182,11 @@ def _set_metadata(file: int | bytes, metadata: Metadata, *, is_new: bool) -> Non
     follows = isinstance(file, int)  # Python accepts nothing else for a descriptor
     os.chown(file, metadata.owner, metadata.group, follow_symlinks=follows)
     for name in () if is_new else _attribute_names(file):
-        if name != _OWN_ATTRIBUTE:
+        if name != _OWN_ATTRIBUTE and name not in ACL_ALIASES:
             os.removexattr(file, name)
     if not stat.S_ISLNK(metadata.mode):
         os.chmod(file, stat.S_IMODE(metadata.mode))
     for key, value in metadata.attributes.items():
-        os.setxattr(file, key, value, follow_symlinks=follows)
+        if os.fsdecode(key) not in ACL_ALIASES:
+            os.setxattr(file, key, value, follow_symlinks=follows)
     os.utime(file, ns=(metadata.modified_ns, metadata.modified_ns), follow_symlinks=follows)

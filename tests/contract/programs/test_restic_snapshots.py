@@ -300,3 +300,43 @@ async def test_sqlite_file_mount_whose_log_is_out_of_reach_is_reported(volume, t
     (warning,) = (await copy_databases(volume, tmp_path / "copies", mounts)).warnings
 
     assert "wal.db lacks the commits in its write-ahead log" in warning
+
+
+async def test_links_to_names_that_are_not_utf_8_survive(restic, volume):
+    (volume / "d\udce9").mkdir()
+    for name in ("d\udce9/men\udcfc", "men\udcf6", "as-named\ufffd", "cut\udce2\udc82"):
+        (volume / name).touch()
+    targets = ("d\udce9/men\udcfc", "men\udcf6", "as-named\ufffd", "/data/cut\udce2\udc82")
+    for number, target in enumerate(targets):
+        (link := volume / str(number)).symlink_to(target)
+        os.lchown(link, 70, 71)
+    restored = described(await round_trip(restic, volume))
+    for name, facts in described(volume).items():
+        is_link = stat.S_ISLNK(facts[0])  # restic 0.14 does not restore a link's time
+        assert (
+            restored[name][:4] + restored[name][4 + is_link :]
+            == facts[:4] + facts[4 + is_link :]
+        )
+
+
+async def test_link_whose_target_cannot_be_restored_is_named(restic, volume, tmp_path):
+    (volume / "menu").symlink_to("/etc/caf\udce9")
+    saved, warnings = await snapshots.save_files(restic, volume, {}), []
+    (staged := tmp_path / "staged").mkdir()
+    files = await snapshots.restore_files(
+        restic, saved.snapshot_id, staged, warn=warnings.append
+    )
+    is_intact = (files / "menu").readlink() == (volume / "menu").readlink()
+    assert ["menu" in warning for warning in warnings] == ([] if is_intact else [True])
+
+
+@pytest.mark.parametrize("used", ["a.db", "b.db"])
+async def test_hard_links_to_a_database_stay_one_file_with_all_commits(restic, volume, used):
+    with closing(sqlite3.connect(volume / used, isolation_level=None)) as database:
+        database.executescript("PRAGMA journal_mode = WAL; CREATE TABLE only_in_the_log (a)")
+        for name in {"a.db", "b.db", "c.db"} - {used}:
+            (volume / name).hardlink_to(volume / used)
+        restored = await round_trip(restic, volume)
+    assert len({(restored / f"{name}.db").stat().st_ino for name in "abc"}) == 1
+    with closing(sqlite3.connect(restored / used)) as database:
+        assert database.execute("SELECT * FROM only_in_the_log").fetchall() == []
