@@ -176,7 +176,10 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        """Remove a volume and its stopped task containers, even if a service claims it."""
+        """Remove a volume and its stopped task containers, even if a service claims it.
+
+        With `?keep=1`, its files become the partial copy of a move.
+        """
         name, users_of = call.text("name"), self._engine.users_of
         of_plugin = self._engine.plugins.records.get(name)
         copies = PartialCopies(self._volumes.directory)
@@ -198,6 +201,10 @@ class VolumeArchiveHandlers:
                 )
         for container in containers:
             await self._engine.lifecycle.ensure_removed(container)
+        if call.flag("keep"):
+            files = Path(plain_volume(self._engine, name).mountpoint)
+            check_unused(self._engine, name)
+            await asyncio.to_thread(copies.take_back, name, files)
         if of_plugin is not None:
             plugins = self._engine.plugins.volumes
             await plugins.remove(of_plugin, users_of, force=False, if_claimed=True)

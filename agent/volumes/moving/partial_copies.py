@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from agent.disk import renames
 from agent.disk.tree_removal import remove_tree
 from shoal.common.clock import Clock
 from shoal.common.linux.disk_space import exhausted_part
@@ -57,6 +58,14 @@ class PartialCopies:
                 copy.rename(destination)
                 return
         raise Conflict(f"another command has changed the copy of volume {name}: move it again")
+
+    def take_back(self, name: str, volume: Path) -> None:
+        """Make the files of an unused volume a copy again, and leave it empty. Blocking."""
+        self.discard(name)
+        (copy := self.path_of(name)).mkdir(0o700, parents=True)
+        with locked(copy):
+            (copy / FILES).mkdir()
+            renames.exchange(copy / FILES, volume)
 
     def discard(self, name: str) -> bool:
         """Delete a copy that is not in use; return whether there was one. Blocking."""

@@ -7,15 +7,17 @@ from msgspec.structs import replace
 from shoal.cli.apps.progress.copy_display import showing_copy
 from shoal.cli.backup.host_volume import HostVolume
 from shoal.cli.client.json_lines import json_lines
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
-from shoal.model.api.routes.shoal_routes import VOLUME_MOVE_PASS
+from shoal.model.api.routes.shoal_routes import VOLUME_MOVE_PASS, VOLUME_REMOVE
 from shoal.model.api.volume_moves import MoveEvent, MovePass
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.volumes.copy_progress import CopyProgress
 
 _SHORT_PASS_SECONDS = 20.0
 """After a pass that took longer, another one is worth its time."""
+_SWAP_SECONDS = 10.0
 _SHRINKING = 0.7
 """Passes that take more than this share of the one before do not catch up with the service."""
 
@@ -33,6 +35,7 @@ class MovingVolume:
         )
         self._token = ""
         self.has_partial_copy = False
+        self.is_handed_over = False
 
     @property
     def is_copied_whole(self) -> bool:
@@ -69,11 +72,22 @@ class MovingVolume:
 
     async def hand_over(self, hold: str) -> None:
         """Give the target its volume: the completed copy, or else a whole one."""
+        # Only the answer tells whether an interrupted swap must be taken back.
+        patience = 0 if self.is_copied_whole else _SWAP_SECONDS
+        await uninterrupted(self._hand_over(hold), patience)
+
+    async def _hand_over(self, hold: str) -> None:
         name = self._source.name
         request = replace(self._request, hold=hold, token=self._token)
         if (last := await self._follow(request, f"Copying {name}")).obstacle:
             raise FailedPrecondition(f"volume {name} was not moved: {last.obstacle}")
-        self.has_partial_copy = False
+        self.has_partial_copy, self.is_handed_over = False, True
+
+    async def take_back(self) -> None:
+        """Make the target's volume a partial copy again. No service may have used it."""
+        query = {"name": self._source.name, "node": self._request.target, "keep": "1"}
+        await self._source.client.send("DELETE", VOLUME_REMOVE.path(), query=query)
+        self.has_partial_copy, self.is_handed_over = True, False
 
     async def _run_pass(self, request: MovePass, title: str) -> None:
         last = await self._follow(request, title)

@@ -1,9 +1,10 @@
 """`shoal volume move`: copies volumes while their services run, then stops those briefly."""
 
 import argparse
+import asyncio
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from shlex import join
 
 from msgspec.structs import replace
@@ -25,6 +26,8 @@ from shoal.model.api.volume_moves import PARTIAL_COPY_TIME
 from shoal.model.api.volume_transfer import HoldRequest, VolumeUse
 from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.volumes.room import Comparison, CopySize, Fit, compare, total_size
+
+_TAKE_BACK_SECONDS = 30.0
 
 
 async def move_volumes(client: Client, arguments: argparse.Namespace) -> int:
@@ -112,16 +115,16 @@ async def _copy(
         size = use.size.expected if use.size else None
         moving[volume.name] = MovingVolume(volume, target, size, force=arguments.force)
     outdated = await _outdated(sources)
-    with _naming_partial_copies(moving, target, force=arguments.force):
+    async with _keeping_partial_copies(moving, target, hold, force=arguments.force):
         for moving_volume in moving.values():
             await moving_volume.fetch_images()
         await copy_in_advance(list(moving.values()))
-        if any(volume.is_copied_whole for volume in moving.values()):  # room may have run out
-            await _check_room(hold.volumes, [await _measure(v) for v in sources], target)
         await wait_for_reboots(target.client, hold)
         for volume in sources:
             await Follower().ask(volume.check_stoppable)
         await sources[0].run_hook(arguments.before, arguments.hook_user)
+        uses = [await Follower().ask(_measure, volume) for volume in sources]  # they have grown
+        await Follower().ask(_check_room, hold.volumes, uses, target)
         async with services_stopped(target.client, hold) as hold_id:
             if left := await Follower().ask(_outdated, sources) - outdated:
                 raise FailedPrecondition(
@@ -141,14 +144,43 @@ async def _outdated(sources: list[HostVolume]) -> set[str]:
     }
 
 
-@contextmanager
-def _naming_partial_copies(
-    moving: dict[str, MovingVolume], target: HostVolume, *, force: bool
-) -> Iterator[None]:
+async def _take_back(
+    moving: dict[str, MovingVolume], target: HostVolume, hold: HoldRequest
+) -> None:
+    """Undo the handovers of a move that has not finished. Their copies go stale at once."""
+    names = [name for name, volume in moving.items() if volume.is_handed_over]
+    if not names:
+        return
+    try:
+        async with asyncio.timeout(_TAKE_BACK_SECONDS):
+            # This is refused while the hold exists, so while the move may still finish.
+            await target.client.send(
+                "POST", HOLD_CREATE.path(), body=hold, query={"check": "1"}
+            )
+            places = [place for name in names for place in await places_of(target.client, name)]
+            if not any(place.is_claimed for place in places if place.node_id == target.node):
+                for name in names:
+                    await moving[name].take_back()
+    except (ClusterError, TimeoutError) as error:
+        reason = printable(str(error)) or "the manager does not answer"
+        print(f"The copy on {target.hostname} is not taken back: {reason}", file=sys.stderr)
+
+
+@asynccontextmanager
+async def _keeping_partial_copies(
+    moving: dict[str, MovingVolume], target: HostVolume, hold: HoldRequest, *, force: bool
+) -> AsyncIterator[None]:
     try:
         yield
     except BaseException:
-        if names := [name for name, volume in moving.items() if volume.has_partial_copy]:
+        await _take_back(moving, target, hold)
+        if names := [name for name, volume in moving.items() if volume.is_handed_over]:
+            print(
+                f"{target.hostname} has a copy of {', '.join(names)}. If `shoal status` shows"
+                " the services on their old node, repeat the command with --force.",
+                file=sys.stderr,
+            )
+        elif names := [name for name, volume in moving.items() if volume.has_partial_copy]:
             hours = PARTIAL_COPY_TIME.total_seconds() / 3600
             removal = join(("shoal", "volume", "rm", *names, "--node", target.hostname))
             # With --force, that command would also delete the target's own volume.

@@ -17,13 +17,17 @@ T = TypeVar("T")
 C = TypeVar("C", bound=_Closable)
 
 
-async def uninterrupted(work: Coroutine[Any, Any, T]) -> T:
-    """Await `work`, deferring any cancellation until it has finished."""
+async def uninterrupted(work: Coroutine[Any, Any, T], patience: float | None = None) -> T:
+    """Await `work`, deferring any cancellation until it has finished.
+
+    With `patience`, the work itself is cancelled so many seconds after its caller.
+    """
     task = asyncio.create_task(work)  # noqa: TID251 - this function waits for it
     cancelled: asyncio.CancelledError | None = None
     while not task.done():
         try:
-            await asyncio.wait((task,))
+            await asyncio.wait((task,), timeout=patience if cancelled else None)
+            task.cancel()  # unless it is done, the patience is over
         except asyncio.CancelledError as error:
             cancelled = error
     if cancelled is not None:

@@ -432,3 +432,15 @@ async def test_partial_copy_expires_unless_it_is_in_use(tmp_path: Path) -> None:
     with locked(copies.path_of("busy")):
         await copies.expire(tomorrow)
     assert [path.name for path in copies.path_of("idle").parent.iterdir()] == ["busy"]
+
+
+def test_files_that_were_handed_over_serve_as_a_partial_copy_again(tmp_path: Path) -> None:
+    copies = PartialCopies(tmp_path / "volumes")
+    move = Move(tmp_path / "volume", copies.path_of("data"))
+    (move.volume / "large").write_bytes(os.urandom(MB))
+    move.finish()
+    copies.take("data", (move.copy / APPLIED).read_text(), taken := tmp_path / "taken")
+    copies.take_back("data", taken / FILES)
+    assert not os.listdir(taken / FILES)
+    (move.volume / "new").touch()
+    assert move.finish() < 70_000

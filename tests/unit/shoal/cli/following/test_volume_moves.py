@@ -7,9 +7,10 @@ from msgspec.structs import replace
 from shoal.cli.backup import move_passes
 from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.volume_moves import MoveEvent
-from shoal.model.api.volume_transfer import VolumePlace
+from shoal.model.api.volume_transfer import VolumePlace, VolumeUse
 from shoal.model.volumes.copy_progress import CopyProgress
-from tests.unit.shoal.cli.following.scripted_manager import Lines
+from shoal.model.volumes.room import CopySize, DiskRoom
+from tests.unit.shoal.cli.following.scripted_manager import Fault, Lines
 from tests.unit.shoal.cli.following.test_leader_changes import shoal
 from tests.unit.shoal.cli.following.volume_commands import MOVE
 from tests.unit.shoal.cli.following.waiting_commands import Row
@@ -56,3 +57,37 @@ def test_finished_bar_of_a_pass_shows_its_last_progress(shoal, monkeypatch) -> N
     events = Lines([MoveEvent(progress=CopyProgress(done=11)), last])
     assert shoal(Row(COMMAND, None, MOVE | {api.VOLUME_MOVE_PASS: events}))[0] == 0
     assert set(shown) == {40}
+
+
+def routes_of(manager) -> list:
+    return [seen.route for seen in manager.carried_out if seen.is_write]
+
+
+def test_volume_that_outgrows_the_target_is_refused_before_the_stop(shoal) -> None:
+    small = VolumeUse(exists=True, size=CopySize(expected=1, least=1), room=DiskRoom(free=50))
+    grown = replace(small, size=CopySize(expected=99, least=99))
+    script = MOVE | {api.VOLUME_STATUS: (*[small] * 6, grown)}
+    status, output, manager = shoal(Row(COMMAND, None, script))
+    assert (status, "has no room for a copy of data" in output) == (1, True)
+    assert api.VOLUME_MOVE_PASS in routes_of(manager)
+    assert api.HOLD_CREATE not in routes_of(manager)
+
+
+def interrupted_at_handover(shoal, places: list[VolumePlace]):
+    row = Row(COMMAND, None, MOVE | {api.VOLUME_PLACES: places, api.VOLUME_REMOVE: "done"})
+    requests = [seen.route for seen in shoal(row)[2].carried_out]
+    last = max(n for n, route in enumerate(requests) if route is api.VOLUME_MOVE_PASS)
+    return shoal(row, last, Fault.CTRL_C)
+
+
+def test_interrupted_handover_is_taken_back_after_the_hold_has_ended(shoal) -> None:
+    status, output, manager = interrupted_at_handover(shoal, IN_USE)
+    assert status
+    assert routes_of(manager)[-2:] == [api.HOLD_RELEASE, api.VOLUME_REMOVE]
+    assert "repeat the command to continue" in output
+
+
+def test_copy_that_services_use_is_not_taken_back(shoal) -> None:
+    _, output, manager = interrupted_at_handover(shoal, [replace(PLACE, node_id="w1")])
+    assert api.VOLUME_REMOVE not in routes_of(manager)
+    assert "The services stay on their node" not in output
