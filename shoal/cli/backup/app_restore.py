@@ -3,6 +3,7 @@
 import argparse
 import shlex
 
+import msgspec
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import app_name, list_apps
@@ -18,15 +19,18 @@ from shoal.cli.backup.files import warn_of_temporary_keys
 from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.times import parse_time
 from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.routes.shoal_routes import (
     APP_RESTORE,
     APP_RESTORE_CANCEL,
     APP_RESTORE_PLAN,
+    APP_RESTORE_STATUS,
     APP_START_EMPTY,
 )
 from shoal.model.api.volume_backups import (
@@ -36,7 +40,8 @@ from shoal.model.api.volume_backups import (
     RestoreStatus,
     app_command,
 )
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.stored_causes import Why
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -175,9 +180,24 @@ def _check_deploy_flags(arguments: argparse.Namespace) -> None:
 
 async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
     app = arguments.into or await named_app(client, arguments)
+    before = await _last_restore(client, app)
     await client.send("DELETE", APP_RESTORE_CANCEL.path(app=app))
-    print(f"Cancelled the restore of {app}.")
+    ended = await Follower().ask(_last_restore, client, app)
+    aftermath = "The app keeps its present data."  # of a dismissed failure, or a rollout's job
+    if ended is not None and ended != before and ended.state is RestoreState.FAILED:
+        aftermath = printable(ended.error.removeprefix(Why.RESTORE_CANCELLED(detail=". ").text))
+        if ended.has_replaced_data:
+            raise FailedPrecondition(
+                f"it is too late to cancel the restore of {app}: only the check of its services"
+                f" has ended. {aftermath}"
+            )
+    print(f"Cancelled the restore of {app}. {aftermath}")
     return 0
+
+
+async def _last_restore(client: Client, app: str) -> RestoreStatus | None:
+    content = await client.send("GET", APP_RESTORE_STATUS.path(app=app))
+    return msgspec.json.decode(content, type=RestoreStatus | None)
 
 
 async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
