@@ -83,6 +83,8 @@ class ArchiveHandlers:
                 shown_name=call.parts["id"],
             )
         self._engine.lifecycle.publish(container, "extract-to-dir")
+        if call.flag("inPlace") and not call.flag("copyUIDGID"):
+            return call.json({"SameOwner": True})
         # COMPAT(peer 0.7): Without a body, the CLI of 0.7 warns that the owners have changed.
         return call.json({"InPlace": True}) if call.flag("inPlace") else call.empty(200)
 

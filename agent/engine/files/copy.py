@@ -179,14 +179,15 @@ class ContainerFiles:
             no_overwrite: refuse to replace a directory with a file, or vice versa.
             as_container_user: files are owned by the container's user, not by the owner in the
                 archive.
-            in_place: keep the owners of existing files, replace each only when the new one is
-                complete, and write into mounted ones.
+            in_place: replace each file only when the new one is complete, and write into
+                mounted ones. With `as_container_user`, existing files keep their owners.
             shown_name: the container name or id that the user gave.
         """
         request: dict[str, Any] = {"do": "unpack", "path": _absolute(path), "owner": None}
         request["no_overwrite"] = no_overwrite
         if in_place:
             request |= {"in_place": True, "hidden": _hidden_files(container)}
+            request["same_owner"] = not as_container_user
         async with self._run_copy_program(
             container, request, as_container_user=as_container_user, shown_name=shown_name
         ) as child:

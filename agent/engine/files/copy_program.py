@@ -311,7 +311,13 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
     in_place = None
     if request.get("in_place"):  # a mounted file may be writable in a read-only directory
         hidden, spool = request.get("hidden", ()), request["spool"]
-        in_place = InPlace(request.get("owner"), request["mounts"], hidden, spool)
+        in_place = InPlace(
+            request.get("owner"),
+            request["mounts"],
+            hidden,
+            spool,
+            same_owner=request.get("same_owner", False),
+        )
     elif os.statvfs(".").f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
     directories: list[tuple[str, float]] = []

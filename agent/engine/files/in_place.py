@@ -29,6 +29,7 @@ class InPlace:
         hidden: the paths of secrets and configs that are not mounted here.
         spool: a file without a name, which takes the content for a mounted file until all of
             it has arrived.
+        same_owner: members keep the owners and modes that they have in the archive.
     """
 
     def __init__(
@@ -37,7 +38,10 @@ class InPlace:
         mounts: Sequence[Mapping[str, Any]],
         hidden: Sequence[str],
         spool: IO[bytes],
+        *,
+        same_owner: bool = False,
     ) -> None:
+        self._same_owner = same_owner
         self._spool = spool
         self._user = (user[0], user[1]) if user and user[0] else None
         self._is_writable = {
@@ -81,6 +85,8 @@ class InPlace:
 
     def fit(self, member: tarfile.TarInfo) -> None:
         """Give a member the owner of what it replaces, or else one that lets the app write."""
+        if self._same_owner:
+            return
         try:
             present = os.lstat(member.name)
         except FileNotFoundError:

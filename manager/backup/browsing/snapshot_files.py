@@ -13,11 +13,12 @@ from typing import NamedTuple
 
 import msgspec
 
-from manager.backup.browsing.archives import TarStream
 from manager.backup.storage.repository import Repository
 from shoal.common.aio.pacing import Pace
+from shoal.common.backup.tar_stream import TarStream
 from shoal.model.api.backup_files import BackupFile, FileKind
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.go_file_mode import to_permissions
 
 Write = Callable[[bytes | memoryview], Awaitable[None]]
 
@@ -172,7 +173,7 @@ def _described(line: _Line) -> BackupFile:
 
 def _header(survey: Survey, name: str) -> bytes:
     entry, top = tarfile.TarInfo(name), survey.top
-    entry.mode, entry.uid, entry.gid = top.mode & _PERMISSIONS, top.uid, top.gid
+    entry.mode, entry.uid, entry.gid = to_permissions(top.mode), top.uid, top.gid
     entry.mtime = int(top.mtime.timestamp()) if top.mtime else 0
     if survey.kind == "file":
         entry.size = survey.size

@@ -1,8 +1,10 @@
 """Copies from the backup of a volume, and names a path in one."""
 
 import argparse
+import tarfile
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
+from typing import NamedTuple
 from urllib.parse import unquote
 
 import msgspec
@@ -13,6 +15,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import reminding
 from shoal.cli.cp.receiving import destination_of, receive
 from shoal.cli.times import parse_time
+from shoal.common.backup.tar_stream import TarStream
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
@@ -80,8 +83,19 @@ def announce(origin: BackupOrigin) -> None:
         say(f"warning: this backup may be damaged: {origin.doubt}")
 
 
-async def copy_from_backup(client: Client, arguments: argparse.Namespace) -> None:
-    source, destination = arguments.source, destination_of(arguments.destination.path)
+class SavedArchive(NamedTuple):
+    """A download from a backup. Its first entry is the path that was asked for."""
+
+    origin: BackupOrigin
+    chunks: AsyncIterator[bytes]
+    meter: CopyMeter
+
+
+@asynccontextmanager
+async def saved_archive(
+    client: Client, arguments: argparse.Namespace
+) -> AsyncIterator[SavedArchive]:
+    source = arguments.source
     app, query = await backup_query(client, arguments, source.service, source.path)
     async with AsyncExitStack() as stack:
         with reminding("Still reading the backup's directories"):
@@ -89,19 +103,40 @@ async def copy_from_backup(client: Client, arguments: argparse.Namespace) -> Non
                 APP_BACKUP_ARCHIVE.path(app=app), query=query | {"framed": "1"}
             )
             response = await stack.enter_async_context(download)
-        announce(
-            msgspec.json.decode(unquote(response.headers[ORIGIN.lower()]), type=BackupOrigin)
-        )
+        described = unquote(response.headers[ORIGIN.lower()])
+        announce(origin := msgspec.json.decode(described, type=BackupOrigin))
         meter = CopyMeter(int(response.headers[CONTENT_SIZE.lower()]))
         try:
-            place = await receive(_archive(response.body), source.path, destination, meter)
+            yield SavedArchive(origin, _archive(response.body), meter)
         except Unavailable as error:
             raise Unavailable(
                 f"the copy is incomplete: {error}. Run the command again. If it fails at the"
                 " same point, choose another backup"
             ) from error
+
+
+async def copy_from_backup(client: Client, arguments: argparse.Namespace) -> None:
+    destination = destination_of(arguments.destination.path)
+    async with saved_archive(client, arguments) as saved:
+        place = await receive(saved.chunks, arguments.source.path, destination, saved.meter)
     if place:
         say(f"Copied from the backup to {place.path}")
+
+
+async def renamed(
+    entries: TarStream, top: tarfile.TarInfo, name: str, meter: CopyMeter
+) -> AsyncIterator[bytes]:
+    """Yield the archive whose first entry, `top`, has been read, with a new name for that."""
+    old = top.name
+    entry: tarfile.TarInfo | None = top
+    while entry is not None:
+        entry.name = (name or ".") + entry.name.removeprefix(old)
+        yield entry.tobuf(encoding="utf-8")
+        async for piece in entries.content(entry):
+            yield bytes(piece)
+            meter.add(len(piece))
+        entry = await entries.next_entry()
+    yield bytes(2 * tarfile.BLOCKSIZE)
 
 
 async def _archive(body: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

@@ -18,15 +18,22 @@ from shoal.cli.apps.targets import Replica, qualified_service, target_name
 from shoal.cli.apps.tasks.terminal import read_input
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import on_interrupt
-from shoal.cli.cp.backup_files import add_backup_arguments, copy_from_backup, names_backup
+from shoal.cli.cp.backup_files import (
+    add_backup_arguments,
+    copy_from_backup,
+    names_backup,
+    renamed,
+    saved_archive,
+)
 from shoal.cli.cp.packing import content_size, pack
 from shoal.cli.cp.paths import STREAM, Place, source_name
 from shoal.cli.cp.receiving import destination_of, receive, warn_of_skipped
-from shoal.cli.cp.replica_files import ServiceFiles, service_files
+from shoal.cli.cp.replica_files import Copy, ServiceFiles, service_files
 from shoal.cli.cp.task_files import TaskFiles
 from shoal.cli.subcommands import set_action
 from shoal.common.aio.concurrent import alongside
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.common.backup.tar_stream import TarStream
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.volumes.copy_progress import CopyMeter
 
 _INTERRUPTED = "Interrupted. The copy may be incomplete."
@@ -75,17 +82,21 @@ def _side(text: str) -> _Side:
 
 
 def _check_sides(arguments: argparse.Namespace) -> None:
-    if arguments.source.service and arguments.destination.service:
+    if (
+        arguments.source.service
+        and arguments.destination.service
+        and not names_backup(arguments)
+    ):
         raise InvalidArgument(f"one path must be local. {_in_two_steps(arguments)}")
     if not (arguments.source.service or arguments.destination.service):
         raise InvalidArgument(
             "one path must be local, and the other in a service, as in `shoal cp logo.png"
             " shop/web:/uploads/`. Write ./ before a local path that has a colon"
         )
-    if names_backup(arguments) and arguments.destination.service:
+    if names_backup(arguments) and not arguments.source.service:
         raise InvalidArgument(
-            "--backup and --at copy from a backup to this machine. To put a file back, copy it"
-            " here first, and then to the service"
+            "with --backup or --at, SOURCE is a path in the backup, as in `shoal cp --backup"
+            " latest shop/web:/uploads/logo.png shop/web:/uploads/`"
         )
     if arguments.stopped and (names_backup(arguments) or arguments.destination.service):
         raise InvalidArgument("--stopped only copies from that container to this machine")
@@ -96,15 +107,10 @@ def _check_sides(arguments: argparse.Namespace) -> None:
 
 
 def _in_two_steps(arguments: argparse.Namespace) -> str:
-    """Advise the commands that copy from a service or its backup by way of this machine."""
+    """Advise the commands that copy from a service by way of this machine."""
     source, destination = arguments.source, arguments.destination
     start = ["shoal", "cp", *(("--app", app) if (app := app_flag(arguments)) else ())]
-    origin = {
-        "--backup": arguments.backup,
-        "--at": arguments.at,
-        "--stopped": arguments.stopped,
-    }
-    flags = [word for flag, value in origin.items() if value for word in (flag, value)]
+    flags = ["--stopped", arguments.stopped] if arguments.stopped else []
     flags += ["--follow-link"] * arguments.follow_link
     download = shlex.join([*start, *flags, ":".join(source), "."])
     upload = shlex.join([*start, f"./{source_name(source.path)}", ":".join(destination)])
@@ -113,7 +119,7 @@ def _in_two_steps(arguments: argparse.Namespace) -> str:
 
 async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     source, destination = arguments.source, arguments.destination
-    if names_backup(arguments):
+    if names_backup(arguments) and not destination.service:
         with on_interrupt(_INTERRUPTED):
             await copy_from_backup(client, arguments)
         return 0
@@ -121,11 +127,11 @@ async def _copy(client: Client, arguments: argparse.Namespace) -> int:
         with on_interrupt(_INTERRUPTED):
             await _download(arguments, TaskFiles(client, container), f"container {container}")
         return 0
-    name = await qualified_service(client, arguments, source.service or destination.service)
+    name = await qualified_service(client, arguments, destination.service or source.service)
     service = await service_files(client, name)
     with on_interrupt(_INTERRUPTED):
         if destination.service:
-            return await _upload_to_all(service, arguments)
+            return await _upload_to_all(client, service, arguments)
         replica, *others = await service.replicas_to_read()
         if any(other.name != replica.name for other in others):
             say(f"{name} has several replicas, whose files may differ. Reading {replica.name}.")
@@ -133,16 +139,23 @@ async def _copy(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-async def _upload_to_all(service: ServiceFiles, arguments: argparse.Namespace) -> int:
+async def _upload_to_all(
+    client: Client, service: ServiceFiles, arguments: argparse.Namespace
+) -> int:
     wanted = await service.replicas()
-    if arguments.source.path == STREAM and len(wanted) > 1:
+    if arguments.source == _Side("", STREAM) and len(wanted) > 1:
         raise InvalidArgument(
             f"standard input can go to only one replica: name it, such as {wanted[0].name}"
         )
-    local, missed = _local_source(arguments), []
+    copy: Copy
+    if names_backup(arguments):
+        copy = partial(_put_back, client, arguments)
+    else:
+        copy = partial(_upload, arguments, _local_source(arguments))
+    missed = []
     for replica in wanted:
         try:
-            await service.reach(replica, partial(_upload, arguments, local))
+            await service.reach(replica, copy)
         except ClusterError as error:
             say(f"shoal: cannot copy to {replica}: {error}")
             missed.append(replica.name)
@@ -180,11 +193,8 @@ async def _upload(
     else:
         raise NotFound(f"there is no directory {destination.written}")
     mount = await files.mount_type(place.path)
-    if local and local.is_directory and mount and place.name:
-        # A mount point's parent may be read-only.
-        inside = await files.resolve(place.path)
-        place = Place(place.path, "") if inside[1:] == (place.path, "directory") else place
     if local and local.is_directory:
+        place = await _entered(files, place) if mount else place
         for name, missed in (await files.missed_below(place.path)).items():
             if await asyncio.to_thread(os.path.lexists, posixpath.join(local.path, name)):
                 say(f"warning: {missed}")
@@ -193,6 +203,39 @@ async def _upload(
     with showing_copy(f"Copying to {replica}", meter.progress):
         meter.total = await asyncio.to_thread(content_size, local.path) if local else None
         await files.write(place.directory, _archive(local, place.name, meter))
+    _say_copied(place, replica, mount)
+
+
+async def _put_back(
+    client: Client, arguments: argparse.Namespace, files: TaskFiles, replica: Replica
+) -> None:
+    """Copy from a backup to a replica, with the owners and modes that the backup has."""
+    destination = await files.resolve(arguments.destination.path)
+    async with saved_archive(client, arguments) as saved:
+        if others := saved.origin.other_copies:
+            raise InvalidArgument(
+                f"name the copy of the volume that goes to {replica.name}, as in"
+                f" {arguments.source.service}.{others[0]}:{arguments.source.path}"
+            )
+        if (top := await (entries := TarStream(saved.chunks)).next_entry()) is None:
+            raise Unavailable("the manager has sent no file")
+        place = destination.place_of(arguments.source.path, is_directory=top.isdir())
+        if (mount := await files.mount_type(place.path)) and top.isdir():
+            place = await _entered(files, place)
+        with showing_copy(f"Copying to {replica}", saved.meter.progress):
+            archive = renamed(entries, top, place.name, saved.meter)
+            await files.write(place.directory, archive, same_owner=True)
+    _say_copied(place, replica, mount)
+
+
+async def _entered(files: TaskFiles, place: Place) -> Place:
+    """Write into a directory that exists, because a mount point's parent may be read-only."""
+    if place.name and (await files.resolve(place.path))[1:] == (place.path, "directory"):
+        return Place(place.path, "")
+    return place
+
+
+def _say_copied(place: Place, replica: Replica, mount: str) -> None:
     note = "" if mount else " (not in a volume: lost when the task is replaced)"
     say(f"Copied to {place.path} in {replica}{note}")
 

@@ -75,11 +75,22 @@ class TaskFiles:
             return None
         return int(headers[CONTENT_SIZE.lower()])
 
-    async def write(self, directory: str, archive: AsyncIterable[bytes]) -> None:
-        """Unpack an archive in a directory. Existing files keep their owners."""
-        flags = dict.fromkeys(("copyUIDGID", "noOverwriteDirNonDir", "inPlace"), "1")
-        query = {"path": directory, **flags}
-        await self._client.send("PUT", self._archive, body=archive, query=query)
+    async def write(
+        self, directory: str, archive: AsyncIterable[bytes], *, same_owner: bool = False
+    ) -> None:
+        """Unpack an archive in a directory.
+
+        Existing files keep their owners. With `same_owner`, all get those in the archive.
+        """
+        flags = dict.fromkeys(("noOverwriteDirNonDir", "inPlace"), "1")
+        query = {"path": directory, "copyUIDGID": str(int(not same_owner)), **flags}
+        answer = await self._client.send("PUT", self._archive, body=archive, query=query)
+        # COMPAT(peer 0.7): With `inPlace`, its agent never takes the archive's owners.
+        if same_owner and b"SameOwner" not in answer:
+            raise FailedPrecondition(
+                "the files were copied, but their node runs an older release, which has not"
+                " restored their owners: upgrade it and copy them again, or use chown"
+            )
 
     async def resolve(self, written: str) -> Destination:
         """Follow all symlinks of a path, whose parent must exist."""

@@ -1,8 +1,11 @@
 """`shoal cp --backup`, with a substitute for the manager."""
 
 import argparse
+import io
+import tarfile
 from contextlib import asynccontextmanager
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 from urllib.parse import quote
 
 import msgspec
@@ -10,6 +13,7 @@ import pytest
 
 from shoal.cli.cp import command
 from shoal.cli.cp.packing import pack
+from shoal.cli.cp.paths import Destination
 from shoal.common.engine_http.frames import STDOUT, SYSTEM_ERROR, frame
 from shoal.model.api.backup_files import ORIGIN, BackupOrigin
 from shoal.model.errors import InvalidArgument, Unavailable
@@ -92,10 +96,66 @@ async def test_copy_into_a_backup_or_through_its_symlink_is_refused(words):
         await copy(Manager(), *words)
 
 
-async def test_copy_from_a_backup_into_a_service_is_refused_with_both_commands():
-    with pytest.raises(InvalidArgument) as refused:
-        await copy(Manager(), "--app", "shop", "web:/uploads/my logo.png", "web:/uploads/")
-    assert str(refused.value).split("`")[1::2] == [
-        "shoal cp --app shop --backup latest 'web:/uploads/my logo.png' .",
-        "shoal cp --app shop './my logo.png' web:/uploads/",
-    ]
+class Task:
+    """The files of a replica, in which only `/data` exists."""
+
+    has_begun = False
+
+    async def resolve(self, written):
+        return Destination(written, written, "directory" if written == "/data" else "missing")
+
+    async def mount_type(self, _path):
+        return "volume"
+
+    async def missed_below(self, _path):
+        return {}
+
+    async def write(self, directory, archive, *, same_owner):
+        data = io.BytesIO(b"".join([chunk async for chunk in archive]))
+        with tarfile.open(fileobj=data) as entries:
+            self.written = [(f"{directory}/{e.name}", same_owner and e.uid) for e in entries]
+
+
+@pytest.fixture
+def replicas(monkeypatch):
+    tasks = {"web.1": Task()}
+
+    async def named():
+        return [SimpleNamespace(name=name) for name in tasks]
+
+    service = SimpleNamespace(replicas=named, reach=lambda r, copy: copy(tasks[r.name], r))
+    monkeypatch.setattr(command, "service_files", AsyncMock(return_value=service))
+    monkeypatch.setattr(command, "qualified_service", AsyncMock(return_value="shop/web"))
+    return tasks
+
+
+def folder() -> bytes:
+    top, file = tarfile.TarInfo("up"), tarfile.TarInfo("up/a")
+    top.type, top.uid, file.uid, file.size = tarfile.DIRTYPE, 70, 71, 600
+    return top.tobuf() + file.tobuf() + bytes(2048)
+
+
+@pytest.mark.parametrize(
+    ("source", "destination", "top"),
+    [
+        ("up", "/data", "/data/up"),
+        ("up", "/data/old", "/data/old"),
+        ("up/.", "/data", "/data/."),
+    ],
+)
+async def test_copy_into_a_service_keeps_the_owners(replicas, source, destination, top):
+    assert await copy(Manager(folder()), f"shop/v:/{source}", f"shop/web:{destination}") == 0
+    assert replicas["web.1"].written == [(top, 70), (f"{top}/a", 71)]
+
+
+@pytest.mark.parametrize("breaks_at", [1200, -1024])
+async def test_broken_copy_into_a_service_fails(replicas, capsys, breaks_at):
+    manager = Manager(folder(), breaks_at=breaks_at, reason=b"a pack is damaged")
+    assert await copy(manager, "shop/v:/up", "shop/web:/data") == 1
+    assert "a pack is damaged" in capsys.readouterr().err
+
+
+async def test_one_of_several_copies_is_not_written_to_a_service(replicas, monkeypatch):
+    monkeypatch.setitem(globals(), "SAVED", msgspec.structs.replace(SAVED, other_copies=("2",)))
+    assert await copy(Manager(folder()), "shop/v:/up", "shop/web:/data") == 1
+    assert not hasattr(replicas["web.1"], "written")

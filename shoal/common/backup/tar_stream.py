@@ -1,4 +1,4 @@
-"""Reads the tar stream of `restic dump`, so that its entries can get other names."""
+"""Reads a tar stream from a backup, so that its entries can get other names."""
 
 import os
 import tarfile
