@@ -22,6 +22,7 @@ ADAPTERS = {
     "shoal/model/validate/spec_errors.py:plain_sentence": "Docker's prefix of gRPC errors",
     "agent/backups/files/integrity_program.py:_verdict": "SQLite",
     "agent/backups/files/read_errors.py:_cause_of": "restic",
+    "agent/backups/restore_test.py:_fault_of_disk": "restic, and the servers of databases",
     "agent/backups/restore_test.py:_read": "the clients of databases",
     "agent/engine/lifecycle/container_start.py:_exit_code": "runc and crun",
     "agent/runtime/oci/oci_program.py:pause": "runc",

@@ -41,7 +41,7 @@ from shoal.model.api.volume_backups import (
     app_command,
 )
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
-from shoal.model.stored_causes import Why
+from shoal.model.stored_causes import parse_cause
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -185,7 +185,7 @@ async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
     ended = await Follower().ask(_last_restore, client, app)
     aftermath = "The app keeps its present data."  # of a dismissed failure, or a rollout's job
     if ended is not None and ended != before and ended.state is RestoreState.FAILED:
-        aftermath = printable(ended.error.removeprefix(Why.RESTORE_CANCELLED(detail=". ").text))
+        aftermath = printable(parse_cause(ended.error).detail.lstrip(". "))
         if ended.has_replaced_data:
             raise FailedPrecondition(
                 f"it is too late to cancel the restore of {app}: only the check of its services"

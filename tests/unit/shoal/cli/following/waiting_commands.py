@@ -283,6 +283,12 @@ BACKUPS = [
         "Restored shop",
     ),
     Row(
+        "app restore shop --cancel",
+        api.APP_RESTORE_CANCEL,
+        {api.APP_RESTORE_CANCEL: "done", api.APP_RESTORE_STATUS: restores("running", "failed")},
+        "Cancelled",
+    ),
+    Row(
         "app restore shop --deploy --yes",
         api.DEFINITION_RESTORE_VOLUMES,
         {
