@@ -24,11 +24,15 @@ from agent.backups.dump_choice import Dump, VolumeUser
 from agent.backups.files import other_files, snapshots
 from agent.backups.files.instant_copy import InstantCopy
 from agent.backups.files.snapshots import Summary
-from agent.backups.files.sqlite_copies import copy_databases
+from agent.backups.files.sqlite_copies import SqliteCopies, copy_databases
 from agent.backups.guards import guarded
 from agent.backups.pauses import paused
 from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
 from agent.backups.sqlite_mounts import file_mounts
+from agent.backups.steady.changes import Skip
+from agent.backups.steady.lessons import Lessons
+from agent.backups.steady.reading import SteadyRead
+from agent.backups.steady.writers import NO_PAUSE_OF_MEMBERS, writers_of
 from agent.backups.user_survey import UserSurvey
 from agent.disk.room_guard import room_guard
 from agent.engine.container import Container
@@ -39,6 +43,7 @@ from agent.engine.volume_replacement import (
     staging_directory,
     travelling_labels,
 )
+from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
@@ -46,6 +51,7 @@ from shoal.common.linux.background_work import DIE_FIRST
 from shoal.common.random_values import new_hex_id
 from shoal.model.backups.volume_jobs import BackedUp, BackupJob
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
+from shoal.model.shoal_labels import DUMP_COMMAND
 from shoal.model.volumes.snapshot_content import (
     AFTER_DUMP,
     DOUBT,
@@ -73,6 +79,10 @@ _INSTANT_FOR_DUMP = (
     "the files of one instant took the place of a dump: the database starts as after a power"
     " cut, and lacks the data that was only in memory or in another volume"
 )
+_AGAINST_TORN_FILES = (
+    f"give the service a dump command with the label {DUMP_COMMAND}, or back up the app while"
+    " it is stopped"
+)
 
 
 class _DumpFailed(FailedPrecondition):
@@ -83,7 +93,12 @@ class VolumeBackup:
     """One backup. `report` is called with each step."""
 
     def __init__(
-        self, engine: Engine, restic: Restic, job: BackupJob, report: Callable[[str], None]
+        self,
+        engine: Engine,
+        restic: Restic,
+        job: BackupJob,
+        report: Callable[[str], None],
+        lessons: Lessons,
     ) -> None:
         self._engine = engine
         self._restic = restic
@@ -95,6 +110,9 @@ class VolumeBackup:
         self._warnings: list[str] = []
         self._doubts: list[str] = []
         self._dump_error = ""
+        self._lessons = lessons
+        self._may_repeat = False
+        self._has_fallen_back = False
 
     async def run(self) -> BackedUp:
         reader = f"a backup ({new_hex_id()[:12]})"
@@ -112,6 +130,7 @@ class VolumeBackup:
             warnings=(*dict.fromkeys(self._doubts), *self._warnings),
             doubts=tuple(dict.fromkeys(self._doubts)),
             dump_error=self._dump_error,
+            may_repeat=self._may_repeat,
         )
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
@@ -163,6 +182,7 @@ class VolumeBackup:
     ) -> Summary:
         """Save the files in place of a dump that has failed."""
         self._doubts = [_INSTANT_FOR_DUMP]
+        self._has_fallen_back, self._may_repeat = True, False
         if is_optional:
             self._doubts.append(dump_error)
         else:
@@ -179,7 +199,7 @@ class VolumeBackup:
     async def _save_instant_copy(self, content: SnapshotContent) -> Summary | None:
         """Return None if no such copy can be made, and give the reason in the first doubt."""
         if MEMBER_OF in self._job.tags:
-            self._doubts[0] = _FILES_FOR_DUMP.format("pausing a member could start a failover")
+            self._doubts[0] = _FILES_FOR_DUMP.format(NO_PAUSE_OF_MEMBERS)
             return None
         self._report("copying the files")
         try:
@@ -256,7 +276,9 @@ class VolumeBackup:
             return None
         tags = {PART: OTHER_FILES, **tags}
         if not self._has_snapshots:
-            return await self._save_live_files(users, lambda: tags, excluded, at)
+            own = OWN_FILES[dump.format]
+            is_own = await in_watched_thread(other_files.own_paths, self._files, dump.path, own)
+            return await self._save_live_files(users, lambda: tags, excluded, at, is_own)
         async with files_to_read(self._engine, self._volume.name) as files:
             excluded = await in_watched_thread(find, files) or []
             return await snapshots.save_files(
@@ -357,17 +379,39 @@ class VolumeBackup:
         tags: Callable[[], Mapping[str, str]],
         excluded: Sequence[str] = (),
         at: datetime | None = None,
+        is_excluded: Skip = lambda _: False,
     ) -> Summary:
+        copies: SqliteCopies | None = None
+
+        def is_saved_otherwise(path: str) -> bool:
+            return is_excluded(path) or (copies is not None and path in copies.paths)
+
+        staging = partial(staging_directory, self._engine)
+        read = SteadyRead(self._files, staging, self._lessons, is_saved_otherwise)
+        is_member = MEMBER_OF in self._job.tags
+        writers = await writers_of(self._engine, self._volume.name, is_member=is_member)
         async with AsyncExitStack() as stack:
-            copies = None
             if users:
                 self._report("copying SQLite databases")
-                directory = await stack.enter_async_context(staging_directory(self._engine))
-                async with room_guard(directory, "a copy of a database"):
-                    mounts = file_mounts(self._volume.name, self._survey.writers())
-                    copies = await copy_databases(self._files, directory, mounts)
-                self._doubts += copies.warnings
+                directory = await stack.enter_async_context(staging())
+                with first_error():
+                    async with asyncio.TaskGroup() as group:  # both visit every file
+                        group.create_task(read.survey(writers))
+                        copies = await self._copy_databases(directory)
             self._report("saving files")
-            return await snapshots.save_files(
-                self._restic, self._files, tags(), copies, excluded, at
+            if not self._has_fallen_back:  # else no copy was possible, and there is a doubt
+                await stack.enter_async_context(read.reading(writers))
+            saved = await snapshots.save_files(
+                self._restic, self._files, tags(), copies, excluded, at, read.instant
             )
+        if read.doubt:
+            self._doubts.append(f"{read.doubt}: {_AGAINST_TORN_FILES}")
+            self._may_repeat |= read.may_repeat
+        return saved
+
+    async def _copy_databases(self, directory: Path) -> SqliteCopies:
+        async with room_guard(directory, "a copy of a database"):
+            mounts = file_mounts(self._volume.name, self._survey.writers())
+            copies = await copy_databases(self._files, directory, mounts)
+        self._doubts += copies.warnings
+        return copies

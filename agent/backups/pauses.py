@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from weakref import WeakKeyDictionary
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
@@ -12,6 +13,8 @@ from shoal.model.errors import ClusterError, Conflict, NotFound
 
 _MARK = "paused-for-backup-"
 _ATTEMPTS, _RETRY_SECONDS = 120, 0.5
+_turns = WeakKeyDictionary[Engine, asyncio.Lock]()
+"""One pause at a time: two volumes may have the same writer, and are backed up together."""
 
 
 @asynccontextmanager
@@ -23,7 +26,7 @@ async def paused(
     async def resume(container: str) -> None:
         await uninterrupted(_resume(engine, container))
 
-    async with AsyncExitStack() as stack:
+    async with _turns.setdefault(engine, asyncio.Lock()), AsyncExitStack() as stack:
         for container in (containers := writers()):
             check_running(container)  # a user's own pause must last
             if container.state.stop:  # a pause would use up its grace period

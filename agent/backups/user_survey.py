@@ -16,9 +16,7 @@ from agent.backups.served_directories import Served, databases_in, served_direct
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.records import MountPoint
-from agent.engine.volume_replacement import (
-    running_users,
-)
+from agent.engine.volume_replacement import running_writers
 from shoal.model.backups.volume_jobs import BackupJob
 from shoal.model.errors import Conflict, NotFound
 from shoal.model.volumes.snapshot_content import (
@@ -43,11 +41,7 @@ class UserSurvey:
                     )
 
     def writers(self) -> list[Container]:
-        return [
-            container
-            for container in running_users(self._engine, self._job.volume)
-            if any(m.name == self._job.volume and m.rw for m in container.record.mounts)
-        ]
+        return running_writers(self._engine, self._job.volume)
 
     async def users(self) -> list[VolumeUser]:
         return [await self._user(container) for container in self.writers()]

@@ -52,6 +52,14 @@ def running_users(engine: Engine, name: str) -> list[Container]:
     return [user for user in map(engine.find, engine.users_of(name)) if user.state.running]
 
 
+def running_writers(engine: Engine, name: str) -> list[Container]:
+    return [
+        user
+        for user in running_users(engine, name)
+        if any(mount.name == name and mount.rw for mount in user.record.mounts)
+    ]
+
+
 def check_unused(engine: Engine, name: str) -> None:
     check_no_copy(map(engine.find, engine.users_of(name)), name)
     if users := running_users(engine, name):

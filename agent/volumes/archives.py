@@ -8,7 +8,7 @@ import os
 import re
 import zlib
 from asyncio.subprocess import PIPE, Process
-from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, closing, suppress
 from pathlib import Path
 
@@ -29,17 +29,21 @@ _BLOCK, _TYPE_AT = 512, 156  # a tar header's size, and the offset of its type
 
 
 async def pack(
-    directory: Path, write: Callable[[bytes], Awaitable[None]], users: Users | None = None
+    directory: Path,
+    write: Callable[[bytes], Awaitable[None]],
+    users: Users | None = None,
+    view: Sequence[str] = (),
 ) -> None:
     """Write the archive of a directory, whose files may change meanwhile.
 
     The volume's `users` become a comment in a global header, which every tar ignores.
+    `view` has the words before a command that is to see copies in place of some files.
     """
     words: tuple[str, ...] = ("--create", "--format=pax", "--sparse", ".")
     if users is not None:
         comment = f"comment={_USERS}{format_users(users)}"
         words = (f"--pax-option=globexthdr.name=pax_global_header,{comment}", *words)
-    async with _tar(directory, words, (0, _FILES_CHANGED)) as tar:
+    async with _tar(directory, words, (0, _FILES_CHANGED), view) as tar:
         assert tar.stdout is not None  # noqa: S101 - it was asked for
         while chunk := await tar.stdout.read(1 << 18):
             await write(chunk)
@@ -77,12 +81,13 @@ def _users_in(head: bytes) -> Users | None:
 
 @asynccontextmanager
 async def _tar(
-    directory: Path, words: tuple[str, ...], good: tuple[int, ...]
+    directory: Path, words: tuple[str, ...], good: tuple[int, ...], view: Sequence[str] = ()
 ) -> AsyncIterator[Process]:
     environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8"}
     # Buffer errors in memory, because the disk may be full.
     with os.fdopen(os.memfd_create("tar"), "rb") as errors:
         async with child_process(
+            *((*view, "/usr/bin/env") if view else ()),
             *_TAR,
             *_KEPT,
             f"--directory={directory}",  # with `cwd`, the agent would wait for a stalled volume

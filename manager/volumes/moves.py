@@ -27,6 +27,7 @@ from manager.orchestration.scheduler.volume_holds import (
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.orchestration.slots.transitions import stop
 from manager.state.data_locks import awaited_work
+from manager.state.member_groups import group_of
 from manager.state.sidecars import linked_services
 from manager.state.stop_times import stop_time
 from manager.state.view import View, adopted_volumes, is_shutting_down, primary_of
@@ -80,6 +81,7 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
                 is_down=is_lost(node),
                 anonymous=_anonymous_volumes(view, claims),
                 services=tuple(sorted(services)),
+                is_member=any(group_of(view, task.service_spec) for task in tasks),
             )
 
 

@@ -7,6 +7,8 @@ leaves the worker's network interface. Files are random bytes, and rows are 1 KB
     one-file    1 % of a single file is rewritten, in one place
     postgres    the newest 1 % of a table's rows are updated; then, as `scattered`, every
                 hundredth row, which changes every chunk of the dump
+    unchanged   instead: a backup of 200,000 unchanged files and a log that grows, with the
+                last release and with this one
     recovery    instead: `shoal cluster create --from` after a total loss, beside restic by
                 hand, with --recovery-megabytes of data and with ten times as much
     dropped     instead: a first backup of 300 MB on hosts with 2 GB of memory, over a link of
@@ -30,9 +32,11 @@ from scripts.benchmarks.recovery import recovery
 from scripts.benchmarks.tools.host import MEGABYTE, peak_megabytes, wait_until
 from tests.e2e.cluster import ROOT, Cluster, container_of
 from tests.e2e.images.database_images import POSTGRES, import_postgres
+from tests.upgrade.versions import SEVENTH, TODAY, Version, earlier
 
 _FILES_PER_MEGABYTE, _ROWS_PER_MEGABYTE = 10, 1000
 _SAMPLE_SECONDS = 0.1
+_UNCHANGED_FILES = 200_000
 _TEXT = "(SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 31) WHERE id = id)"
 Figures = Iterator[tuple[str, dict[str, float]]]
 
@@ -168,7 +172,7 @@ _CHANGES: dict[str, Callable[[_Bench, int], Figures]] = {
     "one-file": _one_file,
     "postgres": _postgres,
 }
-PARTS = (*_CHANGES, "recovery", *CUTS)
+PARTS = (*_CHANGES, "unchanged", "recovery", *CUTS)
 
 
 def backups(
@@ -179,9 +183,37 @@ def backups(
     found = {}
     if changes := [part for part in parts if part in _CHANGES]:
         found = {f"{megabytes} MB": _measure(changes, megabytes) for megabytes in sizes}
+    if "unchanged" in parts:
+        with earlier(SEVENTH) as release:
+            found["unchanged"] = {"last release": _unchanged(release), "now": _unchanged(TODAY)}
     if "recovery" in parts:
         found["recovery"] = recovery(recovery_megabytes)
     return found | {cut: broken_link(cut) for cut in CUTS if cut in parts}
+
+
+def _unchanged(version: Version) -> dict[str, Any]:
+    """Return the times of three backups, and how often the container was paused."""
+    cluster = Cluster(f"b{os.getpid() % 100000}")
+    cluster.shoal = (str(version.shoal),)
+    try:
+        cluster.up(1, 1)
+        cluster.load("busybox-latest")
+        with tempfile.TemporaryDirectory() as directory:
+            bench = _Bench(cluster, Path(directory))
+            bench.schedule()
+            log = ["sh", "-c", "while :; do echo line >>/data/log; sleep 0.2; done"]
+            volume = bench.deploy("many", {"image": "busybox:latest", "command": log}, "/data")
+            for number in range(_UNCHANGED_FILES):
+                if not number % 1000:
+                    (folder := volume / str(number)).mkdir()
+                (folder / str(number)).write_text("same")
+            bench.first_backup("many")
+            seconds = [bench.next_backup("many")["seconds"] for _ in range(3)]
+            events = ("events", "--since=1", "--until=0s")
+            pauses = cluster.docker("w1", *events, "--filter=event=pause").splitlines()
+            return {"seconds": seconds, "pauses": len(pauses)}
+    finally:
+        cluster.sandbox("down")
 
 
 def _measure(parts: Sequence[str], megabytes: int) -> dict[str, Any]:

@@ -12,6 +12,8 @@ import structlog
 from aiohttp import web
 
 from agent.api.cluster import WORKER, ClusterGateway
+from agent.backups.replaced_files import keeping_replaced
+from agent.backups.steady.lessons import Lessons
 from agent.disk.room_guard import room_guard
 from agent.disk.tree_sizes import copy_size
 from agent.engine.engine import Engine
@@ -31,6 +33,7 @@ from agent.volumes.image_content import is_empty
 from agent.volumes.moving.partial_copies import PartialCopies
 from agent.volumes.records import check_volume
 from shoal.common.aio.copy_watch import counted, replacing_data
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Handler, Router, handlers_of, handles
@@ -61,6 +64,7 @@ class VolumeArchiveHandlers:
         self._engine = engine
         self._volumes = engine.volumes
         self._cluster = cluster
+        self._lessons = Lessons()
 
     def add_routes(self, router: Router) -> None:
         for route, handler in handlers_of(self):
@@ -116,6 +120,9 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUP)
     async def read(self, call: Call) -> web.StreamResponse:
+        await import_in_thread("agent.backups.steady.archive_view")
+        from agent.backups.steady.archive_view import archive_view
+
         volume = plain_volume(self._engine, call.text("name"))
         reader = f"a copy ({id(call):x})"
         self._volumes.claim(volume.name, reader)
@@ -125,9 +132,12 @@ class VolumeArchiveHandlers:
             async with (
                 self._engine.copies.running(CopyKind.EXPORT, volume=volume.name),
                 files_to_read(self._engine, volume.name) as files,
+                archive_view(
+                    self._engine, volume.name, self._lessons, is_member=call.flag("member")
+                ) as view,
             ):
                 stream = await call.stream("application/gzip")
-                await archives.pack(files, stream.write, users[volume.name])
+                await archives.pack(files, stream.write, users[volume.name], view)
         except ClusterError as error:
             if stream is None:
                 raise
@@ -142,8 +152,15 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_RESTORE)
     async def replace(self, call: Call) -> web.StreamResponse:
-        """Replace a volume's files atomically, creating it with `?label=` if needed."""
-        name = call.text("name")
+        """Replace a volume's files atomically, creating it with `?label=` if needed.
+
+        With `?keep=`, its former files become a new volume of that name, if there is room.
+        """
+        name, keep = call.text("name"), call.text("keep")
+        if keep:
+            check_volume(keep, "", {})
+            if keep == name or (await self._use(keep)).exists:
+                raise Conflict(f"volume {keep} exists: choose another name for the old files")
         labels = {
             key: value
             for key, _, value in (label.partition("=") for label in call.texts("label"))
@@ -158,7 +175,10 @@ class VolumeArchiveHandlers:
                     users = await archives.unpack(counted(call.chunks(1 << 18)), staged)
                 labels = with_users({}, users) | labels
                 check = partial(self.check_replaceable, call)
-                async with replacement(self._engine, name, staged, labels, check) as replace:
+                async with (
+                    keeping_replaced(self._engine, name, staged, keep),
+                    replacement(self._engine, name, staged, labels, check) as replace,
+                ):
                     with replacing_data():
                         await replace()
         except ResourceExhausted:
@@ -241,7 +261,10 @@ class VolumeArchiveHandlers:
             )
             for container in running_users(self._engine, name)
         )
+        lesson = self._lessons.of(files)
         return VolumeUse(
+            torn=lesson.reason if lesson else "",
+            may_repeat=lesson is not None and lesson.may_repeat,
             exists=True,
             has_files=has_files,
             labels=labels,

@@ -28,8 +28,8 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.room import CopySize
 
 PAUSE_SECONDS = 5.0
-_REHEARSALS = 3
-_REHEARSED_SHARE = 0.4
+REHEARSALS = 3
+REHEARSED_SHARE = 0.4
 """A pass without a pause must first end within this share of the limit."""
 _COPY = ("cp", "--archive", "--update", "--remove-destination", "--reflink=auto", "-T", "--")
 
@@ -61,8 +61,8 @@ class InstantCopy:
             raise FailedPrecondition(failure)
 
     async def _catches_up(self) -> bool:
-        for _ in range(_REHEARSALS):
-            if await self._prepare(Rank.URGENT) < PAUSE_SECONDS * _REHEARSED_SHARE:
+        for _ in range(REHEARSALS):
+            if await self._prepare(Rank.URGENT) < PAUSE_SECONDS * REHEARSED_SHARE:
                 return True
         return False
 

@@ -28,6 +28,17 @@ def excluded(volume: Path, directory: str, own: OwnFiles) -> list[str] | None:
     return [f"{prefix}/{pattern}" for pattern in patterns]
 
 
+def own_paths(volume: Path, directory: str, own: OwnFiles) -> Callable[[str], bool]:
+    """Return a function that tells whether `excluded` matches a path of the volume."""
+    owned, prefix = own_entries(volume, directory, own)[0], f"{directory}/" if directory else ""
+
+    def is_own(path: str) -> bool:
+        name = path.removeprefix(prefix).partition("/")[0]
+        return path.startswith(prefix) and (name in owned or matches(name, own.names))
+
+    return is_own
+
+
 def have_changed(volume: Path, directory: str, own: OwnFiles, since_ns: int) -> bool:
     """Whether any of the other files was written or created since a time."""
     data, owned = volume / directory, own_entries(volume, directory, own)[0]

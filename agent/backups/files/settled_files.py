@@ -24,7 +24,7 @@ def stamp_at(path: str, status: os.stat_result) -> int:
 def settled_files(volume: Path, known: set[int]) -> set[int]:
     """Return the stamps of the settled files. `known` is the previous result."""
     settled = set[int]()
-    for path, status in islice(_files_in(volume), _MAX_FILES):
+    for path, status in islice(files_in(volume), _MAX_FILES):
         with suppress(OSError):  # it is copied again, and `cp` reports a lasting error
             if (stamp := stamp_at(path, status)) in known or _settle(volume, path, status):
                 settled.add(stamp)
@@ -41,19 +41,24 @@ def _settle(volume: Path, path: str, status: os.stat_result) -> bool:
         os.close(descriptor)
 
 
-def _files_in(volume: Path) -> Iterator[tuple[str, os.stat_result]]:
+def files_in(volume: Path) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield all entries but directories. Follows no symbolic link."""
     pending = [""]
     while pending:
         parent = pending.pop()
+        prefix = f"{parent}/" if parent else ""
         with (
-            suppress(FileNotFoundError, NotADirectoryError),
+            suppress(OSError),  # it has vanished; the copy reports any other cause
             below(volume, parent) as directory,
             os.scandir(directory) as entries,
         ):
             for entry in entries:
-                path = os.path.join(parent, entry.name)
+                path = prefix + entry.name
                 if entry.is_dir(follow_symlinks=False):
                     pending.append(path)
                     continue
-                with suppress(FileNotFoundError):
-                    yield path, entry.stat(follow_symlinks=False)
+                try:
+                    status = entry.stat(follow_symlinks=False)
+                except OSError:
+                    continue
+                yield path, status

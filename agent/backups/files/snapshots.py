@@ -58,6 +58,7 @@ async def save_files(
     copies: SqliteCopies | None = None,
     excluded: Sequence[str] = (),
     at: datetime | None = None,
+    instant: Path | None = None,
 ) -> Summary:
     """Save a volume's directory, whose files may change or vanish meanwhile. `at` is in UTC."""
     arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
@@ -66,7 +67,7 @@ async def save_files(
         arguments.append(f"--time={at:%Y-%m-%d %H:%M:%S}")
     if copies is not None:
         arguments.append(f"--exclude-file={copies.excludes}")
-    view = view_of(volume, "ro", copies.directory if copies is not None else None)
+    view = view_of(volume, "ro", copies.directory if copies is not None else None, instant)
     found: list[Summary] = []
     errors = ReadErrors(volume)
     try:
@@ -162,9 +163,17 @@ async def restore_files(
     return restored
 
 
-def view_of(directory: Path, mode: str, copies: Path | None = None) -> Sequence[str]:
+def view_of(
+    directory: Path, mode: str, copies: Path | None = None, instant: Path | None = None
+) -> Sequence[str]:
     """Return the words before a command that is to run in a view; see `view_program`."""
-    return (*isolated_python(_VIEW), mode, str(directory), str(copies or "-"))
+    return (
+        *isolated_python(_VIEW),
+        mode,
+        str(directory),
+        str(copies or "-"),
+        str(instant or "-"),
+    )
 
 
 async def _read_summary(output: AsyncIterator[bytes], found: list[Summary]) -> None:

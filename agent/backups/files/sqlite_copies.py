@@ -27,11 +27,15 @@ None if what lies beside it cannot be read there.
 
 
 class SqliteCopies(msgspec.Struct, frozen=True):
-    """The copies in `directory`; `excludes` is a restic exclude file for their journals."""
+    """The copies in `directory`; `excludes` is a restic exclude file for their journals.
+
+    `paths`: the databases and journals in the volume that the copies stand for.
+    """
 
     directory: Path
     excludes: Path
     warnings: tuple[str, ...]
+    paths: frozenset[str] = frozenset()
 
 
 async def copy_databases(
@@ -58,7 +62,13 @@ async def copy_databases(
         raise FailedPrecondition(reason or "the copy of a SQLite database was killed")
     warnings = tuple(printable(_warning(*json.loads(line))) for line in skipped.splitlines())
     excludes = await in_watched_thread(_write_excludes, volume, directory)
-    return SqliteCopies(directory, excludes, warnings)
+    paths = await in_watched_thread(_replaced_paths, directory)
+    return SqliteCopies(directory, excludes, warnings, paths)
+
+
+def _replaced_paths(directory: Path) -> frozenset[str]:
+    paths = json.loads((directory / "copies.json").read_bytes()).values()
+    return frozenset(f"{path}{suffix}" for path in paths for suffix in ("", *_JOURNALS))
 
 
 def _warning(path: str, reason: str | None) -> str:

@@ -27,11 +27,13 @@ from shoal.common.aio.copy_watch import CopyWatch, begin_counting, current_copy,
 from shoal.common.backup.restic import Snapshot
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
+from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.api.routes import shoal_routes
 from shoal.model.api.routes.route import Route
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_jobs import (
+    MAX_READS,
     BackedUp,
     BackupJob,
     DumpLoader,
@@ -121,22 +123,42 @@ class NodeJobs:
     ) -> BackedUp:
         """Save a snapshot: a dump if a database runs on the volume, otherwise its files.
 
-        The node adds the tags of `SnapshotContent`, and `instance`.
+        The node adds the tags of `SnapshotContent`, and `instance`. A snapshot that a
+        rewritten file has torn is replaced, if the node expects to do better.
         """
-        sources = () if as_files else dump_sources(self._view, node, volume)
-        async with (
-            repository.grant(self._agents, node, write=True) as access,
-            AsyncExitStack() as request,
-        ):
-            job = BackupJob(
+
+        def job_with(access: RepositoryAccess) -> BackupJob:
+            return BackupJob(
                 volume=volume,
                 access=access,
                 tags=tags,
-                sources=sources,
+                sources=() if as_files else dump_sources(self._view, node, volume),
                 falls_back=falls_back,
                 is_retry=is_retry,
                 resumes=resumes,
             )
+
+        torn: list[str] = []
+        done = await self._save(node, repository, job_with)
+        while done.may_repeat and len(torn) + 1 < MAX_READS:
+            torn.append(done.snapshot)
+            done = await self._save(node, repository, job_with)
+        if torn:
+            snapshots = await repository.snapshots()
+            await repository.forget(s for s in snapshots if s.id.startswith(tuple(torn)))
+        return done
+
+    async def _save(
+        self,
+        node: NodeID,
+        repository: Repository,
+        job_with: Callable[[RepositoryAccess], BackupJob],
+    ) -> BackedUp:
+        async with (
+            repository.grant(self._agents, node, write=True) as access,
+            AsyncExitStack() as request,
+        ):
+            job = job_with(access)
             try:
                 result, _ = await self._run(request, node, shoal_routes.JOB_BACK_UP, job)
             except IncompleteSnapshot as error:

@@ -80,6 +80,14 @@ class HostVolume(Struct, frozen=True):
     async def use(self) -> VolumeUse:
         return await self.client.get(VOLUME_STATUS.path(), VolumeUse, query=self.query)
 
+    async def use_after_outage(self) -> VolumeUse:
+        """Like `use`, and wait for a manager that has no leader or restarts."""
+        return await Follower().ask(self.use)
+
+    async def is_of_member(self) -> bool:
+        places = await Follower().ask(places_of, self.client, self.name) if self.node else []
+        return any(place.is_member for place in places)
+
     async def check_exists(self) -> None:
         if not (await self.use()).exists:
             others = "" if self.node else f"; for volumes on other nodes, {ON_A_MANAGER}"

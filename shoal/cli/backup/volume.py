@@ -22,6 +22,7 @@ from shoal.cli.backup.host_volume import (
     services_stopped,
     wait_for_reboots,
 )
+from shoal.cli.backup.replaced_files import kept_until_services_work
 from shoal.cli.backup.restored_services import judge_services
 from shoal.cli.backup.volume_move import move_volumes
 from shoal.cli.client.api import Client
@@ -36,8 +37,16 @@ from shoal.model.api.routes.shoal_routes import (
     VOLUME_STATUS,
     VOLUME_USE,
 )
-from shoal.model.api.volume_transfer import HoldRequest, VolumeUse
-from shoal.model.errors import NO_ROOM_CODE, ClusterError, InvalidArgument, ResourceExhausted
+from shoal.model.api.volume_transfer import HoldRequest, VolumeUse, torn_archive
+from shoal.model.backups.volume_jobs import MAX_READS
+from shoal.model.errors import (
+    NO_ROOM_CODE,
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    ResourceExhausted,
+    Unavailable,
+)
 from shoal.model.services.dockerenv import restore_warnings, users_in
 from shoal.model.volumes.room import FREE_SOME_SPACE, CopySize, compare
 
@@ -117,11 +126,6 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
     await volume.check_exists()
     if arguments.stop:
         await volume.check_stoppable()
-    elif not arguments.before and (use := await volume.use()).users and not use.is_replicated:
-        print(
-            f"The {volume.title} is in use: a database needs --before or --stop.",
-            file=sys.stderr,
-        )
     hold = HoldRequest(volumes=(volume.name,), source=volume.node if arguments.stop else "")
     if arguments.after:
         await volume.hook_container(arguments.hook_user)
@@ -130,19 +134,34 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
     )
     total = measured.size.expected if measured.size else None
     await volume.run_hook(arguments.before, arguments.hook_user)
+    async with _after_backup(volume, arguments), services_stopped(client, hold):
+        for reads_left in reversed(range(MAX_READS)):
+            try:
+                await _write_archive(volume, arguments, total)
+                break
+            except Unavailable as error:  # the node can only cut a torn archive short
+                if not (use := await volume.use_after_outage()).torn:
+                    raise
+                if not (reads_left and use.may_repeat) or arguments.file == "-":
+                    raise FailedPrecondition(torn_archive(volume.name, use.torn)) from error
+                print("Files were rewritten during the read: reading again.", file=sys.stderr)
+    return 0
+
+
+async def _write_archive(
+    volume: HostVolume, arguments: argparse.Namespace, total: int | None
+) -> None:
+    query = volume.query | ({"member": "1"} if await volume.is_of_member() else {})
     async with (
-        _after_backup(volume, arguments),
-        services_stopped(client, hold),
-        client.stream("GET", VOLUME_BACKUP.path(), query=volume.query) as archive,
+        volume.client.stream("GET", VOLUME_BACKUP.path(), query=query) as archive,
         aclosing(
             shown_stream(f"Saving {volume.title}", archive, total, unpacked_sizes())
         ) as shown,
     ):
         encrypted = encrypt(shown, arguments.passphrase)
         await files.write_file(
-            arguments, encrypted, (await Follower().ask(volume.use)).disk_used
+            arguments, encrypted, (await volume.use_after_outage()).disk_used
         )
-    return 0
 
 
 def unpacked_sizes() -> Callable[[bytes], int]:
@@ -202,6 +221,14 @@ async def _check_room(volume: HostVolume, file_size: int) -> str:
 
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     volume, obstacle = await find_restore_target(client, arguments.volume, arguments.node)
+    async with kept_until_services_work(volume, force=arguments.force) as keep:
+        return await _restore_into(volume, obstacle, keep, arguments)
+
+
+async def _restore_into(
+    volume: HostVolume, obstacle: str, keep: str, arguments: argparse.Namespace
+) -> int:
+    client = volume.client
     async with files.open_file(arguments) as archive:
         if await files.is_of_cluster(archive):
             raise InvalidArgument(f"{arguments.file} is a cluster backup: see `shoal restore`")
@@ -214,6 +241,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             client, HoldRequest(volumes=(volume.name,), target=volume.node, stops_jobs=True)
         ):
             query = volume.query | {"force": str(int(arguments.force))}
+            query |= {"keep": keep} if keep else {}
             shown = shown_stream(f"Restoring {volume.title}", archive, size or None)
             try:
                 async with aclosing(shown):
@@ -224,7 +252,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
                 raise ResourceExhausted(f"{error}. {other_ways}") from error
     print(f"Restored {volume.title}", flush=True)
     if before is not None:
-        after = users_in((await Follower().ask(volume.use)).labels)
+        after = users_in((await volume.use_after_outage()).labels)
         for warning in restore_warnings(volume.name, before, after):
             print(f"warning: {warning}", file=sys.stderr)
     if obstacle:

@@ -33,6 +33,7 @@ MS_REC: Final = 0x4000
 MS_PRIVATE: Final = 0x40000
 MS_SLAVE: Final = 0x80000
 MS_SHARED: Final = 0x100000
+_AT_SYMLINK_NOFOLLOW: Final = 0x100
 _MNT_DETACH: Final = 2
 _PR_SET_PDEATHSIG: Final = 1
 _SIGKILL: Final = 9
@@ -74,9 +75,10 @@ def detach_mount(target: StrPath) -> None:
     check(LIBC.umount2(os.fsencode(target), _MNT_DETACH), target)
 
 
-def clone_mount(source: StrPath) -> int:
+def clone_mount(source: StrPath, *, follow_symlinks: bool = True) -> int:
     """Return a descriptor of a recursive bind mount that is not attached yet."""
     flags = _OPEN_TREE_CLONE | _AT_RECURSIVE | os.O_CLOEXEC
+    flags |= 0 if follow_symlinks else _AT_SYMLINK_NOFOLLOW
     return check(LIBC.syscall(_OPEN_TREE, AT_FDCWD, os.fsencode(source), flags), source)
 
 
@@ -177,6 +179,16 @@ def sync_file_system(directory: StrPath) -> None:
 def sync_file_system_of(descriptor: int, name: StrPath) -> None:
     """Also raises for each write that has failed since the descriptor was opened."""
     check(LIBC.syncfs(descriptor), name)
+
+
+def birth_ns(descriptor: int) -> int | None:
+    """Return when a file was created; None if its file system does not record that."""
+    at_empty_path, statx_btime = 0x1000, 0x800
+    statx = (ctypes.c_uint32 * 64)()
+    check(LIBC.statx(descriptor, b"", at_empty_path, statx_btime, statx), "statx")
+    if not statx[0] & statx_btime:
+        return None
+    return ctypes.c_int64.from_buffer(statx, 80).value * 10**9 + int(statx[22])
 
 
 def file_system_type(descriptor: int) -> int:

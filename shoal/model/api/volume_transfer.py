@@ -28,6 +28,8 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     `room`: what is free on the disk of the node's volumes, also if this one does not exist.
     `size`: what a copy of it takes; only with the flag `measure`, which visits every file.
     `partial_copy`: with that flag, the room that an interrupted move to this node has taken.
+    `torn`: why the last archive of it was cut short, if its files were rewritten meanwhile.
+    `may_repeat`: with `torn`, the node is now ready for those files.
     """
 
     exists: bool = False
@@ -39,6 +41,15 @@ class VolumeUse(FullJSON, frozen=True, kw_only=True):
     room: DiskRoom | None = None
     size: CopySize | None = None
     partial_copy: CopySize | None = None
+    torn: str = ""
+    may_repeat: bool = False
+
+
+def torn_archive(volume: str, reason: str) -> str:
+    return (
+        f"volume {volume} was not saved: {reason}. Back it up with --stop, which stops its"
+        " services meanwhile"
+    )
 
 
 class VolumePlace(FullJSON, frozen=True, kw_only=True):
@@ -46,7 +57,7 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
 
     `is_starting`: the tasks are only pulling images or waiting for health checks. `anonymous`:
     the anonymous volumes that its services keep on this node. `services`: the IDs of those
-    that should keep running on it.
+    that should keep running on it. `is_member`: one of them is a member of clustered software.
     """
 
     node_id: str
@@ -58,6 +69,7 @@ class VolumePlace(FullJSON, frozen=True, kw_only=True):
     is_down: bool = False
     anonymous: tuple[str, ...] = ()
     services: tuple[str, ...] = ()
+    is_member: bool = False
 
 
 class RestoreTarget(FullJSON, frozen=True, kw_only=True):

@@ -117,11 +117,16 @@ class SwitchJob(FullJSON, frozen=True, kw_only=True):
     servers: Servers | None = None
 
 
+MAX_READS = 3
+"""How often one backup reads a volume whose files are rewritten meanwhile."""
+
+
 class BackedUp(FullJSON, frozen=True, kw_only=True):
     """A new snapshot. `size`: the bytes read; `added`: those that the repository lacked.
 
     `doubts` are those of the `warnings` that say that it may be inconsistent, or lacks data.
     With a `dump_error` the backup has failed, and the snapshot has the files instead.
+    `may_repeat`: a file that seemed quiet has changed, and the node will be ready for it now.
     """
 
     snapshot: str
@@ -131,6 +136,7 @@ class BackedUp(FullJSON, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     doubts: tuple[str, ...] = ()
     dump_error: str = ""
+    may_repeat: bool = False
 
 
 class Staged(FullJSON, frozen=True, kw_only=True):

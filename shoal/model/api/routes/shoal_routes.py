@@ -558,11 +558,11 @@ VOLUME_REMOVE = Route("DELETE", "/shoal/v1/volume", ADMIN)
 VOLUME_BACKUP = Route(
     "GET", "/shoal/v1/volume/archive", ADMIN, stream=True, audit="volume backup"
 )
-"""Download a volume's files."""
+"""Download a volume's files. With `&member=1`, its containers are never paused."""
 VOLUME_RESTORE = Route(
     "POST", "/shoal/v1/volume/archive", ADMIN, stream=True, audit="volume restore"
 )
-"""Replace a volume's files."""
+"""Replace a volume's files; keep the former ones as the new volume `&keep=`."""
 VOLUME_USE = Route("POST", "/shoal/v1/volume/use", ADMIN)
 """Use an outdated copy."""
 SHARE_FORGET = Route("DELETE", "/shoal/v1/share", ADMIN, audit="share forget")

@@ -3,7 +3,7 @@
 import asyncio
 import socket
 from contextlib import asynccontextmanager
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -14,6 +14,7 @@ from manager.backup.volumes.node_jobs import NodeJobs
 from manager.dispatcher.assignments.builder import DecryptedSecrets
 from manager.store.encryption import Sealer
 from shoal.model.api.repositories import RepositoryAccess
+from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.container import Mount
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 from shoal.model.spec.service import ServiceSpec
@@ -120,6 +121,18 @@ async def test_failure_of_a_node_names_its_cause(status, body, message) -> None:
     node = CannedNode(status, body)
     with pytest.raises(ClusterError, match=message):
         await NodeJobs(tables(NODE), node, Sealer(bytes(32))).back_up(NODE.id, "data", node, {})
+
+
+@pytest.mark.parametrize(("torn", "kept"), [(0, "0"), (1, "1"), (9, "2")])
+async def test_torn_snapshot_is_replaced_by_a_repeated_read(torn: int, kept: str) -> None:
+    jobs, repository = NodeJobs(tables(NODE), AsyncMock(), Sealer(bytes(32))), AsyncMock()
+    saved = BackedUp(snapshot="", content=SnapshotContent(), size=1, added=1)
+    reads = [replace(saved, snapshot=str(n), may_repeat=n < torn) for n in range(9)]
+    jobs._save = AsyncMock(side_effect=reads)
+    repository.snapshots.return_value = [Mock(id=f"{n}abc") for n in range(9)]
+    assert (await jobs.back_up(NODE.id, "data", repository, {})).snapshot == kept
+    forgotten = [s.id[0] for call in repository.forget.await_args_list for s in call.args[0]]
+    assert forgotten == [str(n) for n in range(int(kept))]
 
 
 async def test_snapshot_that_lacks_files_gets_a_doubt_so_it_displaces_no_backup() -> None:

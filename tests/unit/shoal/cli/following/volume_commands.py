@@ -64,11 +64,16 @@ def _replicated(command: str, route: Route, says: str) -> Row:
 
 
 MOVE = held("w1") | {docker.NODE_INSPECT: (M1, W1)}
+REPLACE = held("w1") | {
+    api.VOLUME_STATUS: VolumeUse(exists=True, has_files=True),
+    api.VOLUME_REMOVE: "done",
+}
 VOLUMES = [
     Row("volume move data --node m1 --to w1 --keep", api.HOLD_CREATE, MOVE, "Moved data"),
     Row("volume use data --node w1", api.HOLD_CREATE, held("w1"), "Services now use"),
     Row("volume backup data data.backup --stop", api.HOLD_CREATE, held("w1")),
     Row("volume restore data saved.backup", api.HOLD_CREATE, held("w1"), "Restored volume"),
+    Row("volume restore data saved.backup --force -y", api.HOLD_CREATE, REPLACE, "Restored"),
     _replicated("volume replicate data", api.REPLICATED_VOLUME_CONVERT, "is replicated on w1"),
     _replicated("volume move data --to w1", api.REPLICATED_VOLUME_MOVE, "Moved data"),
     _replicated("volume promote data --node w1 -y", api.REPLICATED_VOLUME_PROMOTE, "now use"),

@@ -1,0 +1,33 @@
+"""Lets tar read a volume that is in use, and refuses an archive that may be torn."""
+
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+from agent.backups.files.snapshots import view_of
+from agent.backups.steady.lessons import Lessons
+from agent.backups.steady.reading import SteadyRead
+from agent.backups.steady.writers import writers_of
+from agent.engine.engine import Engine
+from agent.engine.volume_replacement import plain_volume, staging_directory
+from shoal.model.api.volume_transfer import torn_archive
+from shoal.model.errors import FailedPrecondition
+
+
+@asynccontextmanager
+async def archive_view(
+    engine: Engine, name: str, lessons: Lessons, *, is_member: bool
+) -> AsyncIterator[Sequence[str]]:
+    """Yield the view in which to read a volume. Raise, before or after, if it is torn."""
+    if engine.volumes.is_replicated(name):  # tar reads a snapshot
+        yield ()
+        return
+    files = Path(plain_volume(engine, name).mountpoint)
+    read = SteadyRead(files, partial(staging_directory, engine), lessons)
+    async with read.reading(await writers_of(engine, name, is_member=is_member)):
+        if read.obstacle:
+            raise FailedPrecondition(torn_archive(name, read.obstacle))
+        yield view_of(files, "ro", instant=read.instant) if read.instant else ()
+    if read.doubt:
+        raise FailedPrecondition(torn_archive(name, read.doubt))

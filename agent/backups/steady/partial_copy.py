@@ -1,0 +1,196 @@
+"""Copies some files of a volume, and notes what else their directories hold. Blocking.
+
+`view_program` shows each such directory as it was at the last pass: with the copies, and with
+the other entries mounted from the volume. A store thus has no file from a later time, and lacks
+none that it has deleted since.
+"""
+
+import json
+import os
+import stat
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from itertools import islice
+from pathlib import Path
+
+import msgspec
+
+from agent.backups.databases.detection import below
+from agent.backups.steady.changes import Skip
+from agent.backups.steady.contents import Stopped, clone, opened, update_copy
+from agent.disk.change_times import settle, stamp_of
+
+_MAX_ENTRIES = 10_000
+"""Each is a mount. Past this many, a directory stays live, and the copies cover its files."""
+_SETTLED_SECONDS = 2
+Wanted = Callable[[str, os.stat_result], bool]
+
+
+class _Metadata(msgspec.Struct, frozen=True):
+    status: os.stat_result
+    attributes: dict[str, bytes]
+
+
+class _Listing(msgspec.Struct, frozen=True):
+    """A directory. Without `metadata`, it has too many entries to list the `others`."""
+
+    metadata: _Metadata | None
+    copied: dict[str, _Metadata]
+    others: dict[str, os.stat_result]
+
+
+class PartialCopy:
+    """A copy of the files `paths`, and of the `wanted` ones beside them, in `target`.
+
+    Attributes:
+        stop: ends a pass that is under way. `busy` is held until it has ended.
+    """
+
+    def __init__(
+        self, volume: Path, target: Path, paths: Iterable[str], wanted: Wanted, skips: Skip
+    ) -> None:
+        self._volume = volume
+        self.target = target
+        self._names: dict[str, set[str]] = defaultdict(set)
+        for parent, name in map(os.path.split, paths):
+            self._names[parent].add(name)
+        self._wanted = wanted
+        self._skips = skips
+        self._listings: dict[str, _Listing] = {}
+        self._settled: dict[int, int] = {}
+        self._has_changed = self._may_clone = self._is_paused = False
+        self.stop = threading.Event()
+        self.busy = threading.Lock()
+
+    def update(self, *, may_clone: bool, is_paused: bool = False) -> bool:
+        """Make a pass. Return whether it has found anything other than the last one did.
+
+        A file that is cloned is not compared, and counts as changed.
+        """
+        with self.busy:
+            self._may_clone, self._is_paused = may_clone, is_paused
+            before, self._listings, self._has_changed = self._listings, {}, False
+            room = _MAX_ENTRIES
+            for parent in sorted(self._names):
+                with (
+                    suppress(FileNotFoundError, NotADirectoryError),
+                    below(self._volume, parent) as directory,
+                ):
+                    listing = self._copy_directory(parent, directory, room)
+                    self._listings[parent] = listing
+                    room -= len(listing.others)
+            for inode in _copied_inodes(before) - _copied_inodes(self._listings):
+                (self.target / str(inode)).unlink()
+                self._settled.pop(inode, None)
+            return self._has_changed or _entries(before) != _entries(self._listings)
+
+    def is_current(self) -> bool:
+        """Whether no copied file has been written to since the last pass looked at it."""
+        for parent, listing in self._listings.items():
+            for name, copied in listing.copied.items():
+                path = os.path.join(parent, name)
+                with opened(self._volume, path, copied.status.st_ino) as file:
+                    if file is None or stamp_of(os.fstat(file)) != stamp_of(copied.status):
+                        return False
+        return True
+
+    def shows_original(self, path: str) -> bool:
+        """Whether a reader of the view may get a path from the volume itself."""
+        parent, name = os.path.split(path)
+        if (listing := self._listings.get(parent)) is None:
+            return True
+        return name in listing.others if listing.metadata else name not in listing.copied
+
+    def _copy_directory(self, parent: str, directory: int, room: int) -> _Listing:
+        with os.scandir(directory) as entries:
+            names = [entry.name for entry in islice(entries, room + 1)]
+        is_listed = len(names) <= room
+        listing = _Listing(_metadata_of(directory) if is_listed else None, {}, {})
+        for name in names if is_listed else self._names[parent]:
+            if self.stop.is_set():
+                raise Stopped
+            path = os.path.join(parent, name)
+            try:
+                status = os.lstat(name, dir_fd=directory)
+            except FileNotFoundError:
+                continue
+            is_wanted = name in self._names[parent] or self._wanted(path, status)
+            if is_wanted and stat.S_ISREG(status.st_mode) and not self._skips(path):
+                with opened(self._volume, path, status.st_ino) as file:
+                    if file is not None:
+                        listing.copied[name] = self._copy_file(file)
+            elif is_listed:
+                listing.others[name] = status
+        return listing
+
+    def _copy_file(self, file: int) -> _Metadata:
+        status = (metadata := _metadata_of(file)).status
+        if self._settled.get(status.st_ino) == stamp_of(status):
+            return metadata
+        if not self._is_paused and settle(file, status, _SETTLED_SECONDS):
+            self._settled[status.st_ino] = stamp_of(status)
+        copy = os.open(self.target / str(status.st_ino), os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            if self._may_clone and status.st_size and clone(file, copy):
+                self._has_changed = True
+            else:
+                self._has_changed |= update_copy(file, copy, self.stop)
+        finally:
+            os.close(copy)
+        return metadata
+
+    def finish(self) -> None:
+        """Build the directories of the last pass, and write `view_program`'s plan."""
+        kept: list[tuple[str, str, int]] = []
+        covers: list[tuple[str, str]] = []
+        for number, (parent, listing) in enumerate(self._listings.items()):
+            (staged := self.target / f"directory-{number}").mkdir()
+            for name, metadata in listing.copied.items():
+                os.link(self.target / str(metadata.status.st_ino), staged / name)
+                _apply(metadata, staged / name)
+                if listing.metadata is None:
+                    covers.append((f"{staged.name}/{name}", os.path.join(parent, name)))
+            for name, status in listing.others.items():
+                (Path.mkdir if stat.S_ISDIR(status.st_mode) else Path.touch)(staged / name)
+                path = os.path.join(parent, name)
+                inode = 0 if self._skips(path) else status.st_ino
+                kept.append((path, f"{staged.name}/{name}", inode))
+            if listing.metadata is not None:
+                _apply(listing.metadata, staged)
+                covers.append((staged.name, parent))
+        for inode in _copied_inodes(self._listings):
+            (self.target / str(inode)).unlink()
+        (self.target / "plan.json").write_text(json.dumps({"kept": kept, "covers": covers}))
+
+    def missed_entries(self) -> list[str]:
+        """Return the entries that were deleted or replaced before the view was made."""
+        file = self.target / "missed.json"
+        return list(json.loads(file.read_bytes())) if file.exists() else []
+
+
+def _copied_inodes(listings: dict[str, _Listing]) -> set[int]:
+    return {file.status.st_ino for one in listings.values() for file in one.copied.values()}
+
+
+def _entries(listings: dict[str, _Listing]) -> set[tuple[str, str]]:
+    return {
+        (parent, name)
+        for parent, listing in listings.items()
+        for name in (*listing.copied, *listing.others)
+    }
+
+
+def _metadata_of(file: int) -> _Metadata:
+    return _Metadata(os.fstat(file), {n: os.getxattr(file, n) for n in os.listxattr(file)})
+
+
+def _apply(metadata: _Metadata, path: Path) -> None:
+    """The owner comes first: a change of it drops capabilities and the set-ID bits."""
+    status = metadata.status
+    os.chown(path, status.st_uid, status.st_gid)
+    os.chmod(path, stat.S_IMODE(status.st_mode))
+    for name, value in metadata.attributes.items():
+        os.setxattr(path, name, value)
+    os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))

@@ -1,0 +1,204 @@
+"""One read of a volume by restic or tar, and what it teaches the next one if it is torn.
+
+If files are being rewritten before the read, the reader gets a view with copies of one instant.
+Afterwards, every file that it read in place is checked. A read that a file has spoiled is worth
+repeating, because the next one knows that file.
+"""
+
+import asyncio
+import os
+import threading
+import time
+from collections.abc import AsyncIterator, Callable, Iterable
+from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+import msgspec
+
+from agent.backups.steady.changes import ChangeWatch, Skip
+from agent.backups.steady.instant import Pause, PauseFailed, copy_instant
+from agent.backups.steady.lessons import Lesson, Lessons
+from agent.backups.steady.open_files import OpenFiles
+from agent.backups.steady.partial_copy import PartialCopy, Wanted
+from shoal.common.aio.copy_watch import in_watched_thread
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.backups.volume_jobs import MAX_READS
+from shoal.model.errors import ClusterError, Conflict
+
+_RECENT_NS = 60 * 10**9
+_OBSERVED_SECONDS = 0.25
+_MAX_LEARNED = 2000
+_SMALL_BYTES, _MAX_SMALL_BYTES = 16 << 20, 256 << 20
+"""A quiet file that may change next is copied as a precaution, within these bounds."""
+
+
+class Writers(msgspec.Struct, frozen=True):
+    """A volume's containers. Without `pause`, `why_not_paused` gives the reason."""
+
+    open_files: OpenFiles
+    pause: Pause | None
+    why_not_paused: str = ""
+
+
+class SteadyRead:
+    """One read of `volume`. `staging` makes a temporary directory on its disk.
+
+    Attributes:
+        instant: for `view_of`; None if the reader can use the volume itself.
+        obstacle: why the files that are being rewritten were not copied.
+        doubt: after the read, why its result may be torn.
+        may_repeat: with a doubt, whether another read is likely to do better.
+    """
+
+    def __init__(
+        self,
+        volume: Path,
+        staging: Callable[[], AbstractAsyncContextManager[Path]],
+        lessons: Lessons,
+        skips: Skip = lambda _: False,
+    ) -> None:
+        self._volume = volume
+        self._staging = staging
+        self._lessons = lessons
+        self._skips = skips
+        self._stop = threading.Event()
+        self._watch = ChangeWatch(volume, skips, self._stop)
+        self._since_ns = self._watch.began_ns
+        self._earlier = lessons.take(volume) or Lesson("", 0, self._since_ns, frozenset(), 0)
+        self._rewritten = self._earlier.rewritten
+        self._recent_ns = self._earlier.since_ns - _RECENT_NS
+        self._is_surveyed = False
+        self._being_rewritten = frozenset[str]()
+        self._copy: PartialCopy | None = None
+        self._failure = ""
+        self._is_hopeless = False
+        self.instant: Path | None = None
+        self.obstacle = ""
+        self.doubt = ""
+        self.may_repeat = False
+
+    async def survey(self, writers: Writers) -> None:
+        """Visit every file. A caller can do this early, beside other work."""
+        if not self._is_surveyed:
+            self._is_surveyed = True
+            await in_watched_thread(self._watch.survey, self._recent_ns, writers.open_files)
+
+    @asynccontextmanager
+    async def reading(self, writers: Writers) -> AsyncIterator[None]:
+        """The block reads the volume. If it ends normally, `doubt` has the verdict."""
+        async with AsyncExitStack() as stack:
+            stack.callback(self._stop.set)
+            await self.survey(writers)
+            changing = await self._observe()
+            if self._rewritten:
+                await self._copy_rewritten(stack, changing, writers)
+            yield
+            await self._judge()
+
+    async def _observe(self) -> set[str]:
+        """Note the files that are being rewritten; return all that are changing."""
+        await in_watched_thread(self._watch.watch, self._recent_ns)
+        if self._watch.is_quiet:
+            return set()
+        await asyncio.sleep(_OBSERVED_SECONDS)
+        changes, changing = await in_watched_thread(self._watch.among_active)
+        self._being_rewritten = changes.rewritten
+        self._rewritten |= changes.rewritten
+        return changing
+
+    async def _copy_rewritten(
+        self, stack: AsyncExitStack, changing: set[str], writers: Writers
+    ) -> None:
+        """Copy with them what else changes or may change; failing that, only those files."""
+        active = self._watch.active
+        is_repeat = bool(self._earlier.reads)
+        quiet = (
+            path
+            for path in sorted(active, key=lambda path: active[path].st_size)
+            if is_repeat or active[path].st_ino in writers.open_files.written
+        )
+        is_small = _small_files()
+        likely = changing | {path for path in quiet if is_small(path, active[path])}
+
+        def is_wanted(path: str, status: os.stat_result) -> bool:
+            has_changed = status.st_ctime_ns >= self._watch.began_ns
+            return has_changed or (is_repeat and is_small(path, status))
+
+        choices: tuple[tuple[frozenset[str], Wanted], ...] = (
+            (self._rewritten | likely, is_wanted),
+            (self._rewritten, lambda *_: False),
+        )
+        for paths, wanted in choices:
+            try:
+                await self._make_copy(stack, paths, wanted, writers.pause)
+            except (ClusterError, OSError) as error:
+                reasons = filter(None, (printable(str(error)), writers.why_not_paused))
+                self._failure = ", and ".join(reasons)
+                self._is_hopeless = not isinstance(error, Conflict)  # a task starts or stops
+                if isinstance(error, PauseFailed | Conflict):
+                    break
+            else:
+                self._failure, self._is_hopeless = "", False
+                return
+        if self._being_rewritten:  # those of an earlier read may be quiet now
+            self.obstacle = self._describe(self._being_rewritten)
+
+    async def _make_copy(
+        self, stack: AsyncExitStack, paths: frozenset[str], wanted: Wanted, pause: Pause | None
+    ) -> None:
+        known = (status for path, status in self._watch.active.items() if path in paths)
+        size = sum({s.st_ino: min(s.st_size, s.st_blocks * 512) for s in known}.values())
+        async with AsyncExitStack() as attempt:
+            target = await attempt.enter_async_context(self._staging())
+            copy = PartialCopy(self._volume, target, paths, wanted, self._skips)
+            self._since_ns = await copy_instant(copy, size, pause)
+            self._copy, self.instant = copy, target
+            stack.push_async_exit(attempt.pop_all())
+
+    async def _judge(self) -> None:
+        copy, reads = self._copy, self._earlier.reads % MAX_READS + 1
+        was_read = copy.shows_original if copy is not None else lambda _: True
+        changes = await in_watched_thread(self._watch.among_all, self._since_ns, was_read)
+        spoilers = changes.rewritten
+        if (
+            reads < MAX_READS and not self._is_hopeless
+        ):  # at last they count as grown or vanished
+            missed = await asyncio.to_thread(copy.missed_entries) if copy is not None else ()
+            spoilers = spoilers.union(changes.unclear, missed)
+        if not spoilers:
+            return
+        self.doubt = self._describe(spoilers)
+        self.may_repeat = reads < MAX_READS and not self._is_hopeless
+        learned = frozenset((*self._rewritten, *changes.rewritten)[:_MAX_LEARNED])
+        reads = reads if self.may_repeat else MAX_READS
+        since_ns = self._earlier.since_ns if self.may_repeat else time.time_ns()
+        self._lessons.add(
+            self._volume,
+            Lesson(self.doubt, reads, since_ns, learned, monotonic(), self.may_repeat),
+        )
+
+    def _describe(self, paths: Iterable[str]) -> str:
+        text = (
+            f"files such as {printable(min(paths))} are rewritten while they are read, so their"
+            " copy may be corrupt"
+        )
+        if self._failure:
+            text += f" (no copy of one instant was possible: {self._failure})"
+        return text
+
+
+def _small_files() -> Wanted:
+    """Return a function that accepts small files until they have used up their room."""
+    sizes: dict[str, int] = {}
+    total = 0
+
+    def is_small(path: str, status: os.stat_result) -> bool:
+        nonlocal total
+        fits = status.st_size <= min(_SMALL_BYTES, _MAX_SMALL_BYTES - total)
+        if path not in sizes and fits and len(sizes) < _MAX_LEARNED:
+            sizes[path] = status.st_size
+            total += status.st_size
+        return path in sizes
+
+    return is_small
