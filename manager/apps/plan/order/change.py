@@ -193,6 +193,10 @@ class AppChange:
         """Return the ports with which a service's present settings name another service."""
         return _called_ports(self._callees_now, caller.spec, callee)
 
+    def presently_names(self, caller: Service, server: ServiceSpec) -> bool:
+        """Whether a service's present settings have a name of a server, in any app."""
+        return any(Callees(self.view, [server]).mentions(caller.spec).values())
+
     @cached_property
     def _callees_now(self) -> Callees:
         return Callees(self.view, (s.spec for s in self.view.services_of_app(self.app)))

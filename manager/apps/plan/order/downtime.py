@@ -5,7 +5,12 @@ from collections.abc import Iterable, Iterator
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.order.conflicts import published_ports
 from manager.apps.plan.order.drops import Drops
-from manager.apps.plan.order.early_requests import kept_route_gap, taken_route_gap
+from manager.apps.plan.order.early_requests import (
+    hidden_name_gap,
+    kept_route_gap,
+    moved_port_gap,
+    taken_route_gap,
+)
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.state.kept_networks import aliases_of, described, missing_in, names_on
@@ -54,7 +59,8 @@ def may_be_interrupted(change: AppChange, known: Circumstances, step: ServiceSte
     if known.stops_app or step.is_dropped or step.action is Action.RECREATE:
         return True
     drops_names = missing_in(step.spec, change.present_aliases(step))
-    return bool(drops_names or _why_down(change, known, step) or taken_route_gap(change, step))
+    moves_port = taken_route_gap(change, step) or moved_port_gap(change, step)
+    return bool(drops_names or _why_down(change, known, step) or moves_port)
 
 
 def _why_down(change: AppChange, known: Circumstances, step: ServiceStep) -> str:
@@ -100,6 +106,8 @@ class _Forecast:
 
     def gaps(self, step: ServiceStep) -> Iterator[str]:
         name = step.spec.name
+        if gap := hidden_name_gap(self._change, step):
+            yield gap
         if name not in self._known.listening or not self._change.running(step):
             return
         if self._known.stops_app:
@@ -120,13 +128,19 @@ class _Forecast:
                     f"port {port} is unavailable for a moment on each node, because the routing"
                     " mesh can take it only after the old task has stopped"
                 )
-            if gap := kept_route_gap(self._change, step, self._drops.orders[name].kept):
-                yield gap
-            if gap := taken_route_gap(self._change, step):
-                yield gap
+            yield from self._early_request_gaps(step)
             yield from self._port_gaps(step)
             yield from self._network_gaps(step)
             yield from self._left_out_gaps(step)
+
+    def _early_request_gaps(self, step: ServiceStep) -> Iterator[str]:
+        change, kept = self._change, self._drops.orders[step.spec.name].kept
+        gaps = (
+            kept_route_gap(change, step, kept),
+            taken_route_gap(change, step),
+            moved_port_gap(change, step),
+        )
+        return filter(None, gaps)
 
     def _port_gaps(self, step: ServiceStep) -> Iterator[str]:
         """A port that no service publishes any more is meant to close."""

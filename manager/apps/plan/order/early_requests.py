@@ -7,9 +7,11 @@ from manager.apps.plan.order.change import AppChange
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.ingress.backends import backend_port
 from manager.ingress.handover import targets_of
-from manager.state.kept_networks import aliases_of
+from manager.orchestration.tasks.readiness import readiness_of
+from manager.state.kept_networks import aliases_of, names_on
 from shoal.model.apps.change_order import NamesByNetwork
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.defaults import is_job
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of
 from shoal.model.spec.service import ServiceSpec
@@ -62,6 +64,58 @@ def taken_route_gap(change: AppChange, step: ServiceStep) -> str:
                 f" {short_name(step.spec)} still listen on port {min(called)}, on which {name}"
                 " calls them. To avoid that, listen on both ports for one deploy"
             )
+    return ""
+
+
+def moved_port_gap(change: AppChange, step: ServiceStep) -> str:
+    """Return the gap of a backend that gets new tasks while a client changes to another port.
+
+    Old and new tasks share the backend's name, so no order of the two updates avoids it.
+    """
+    if step.action is not Action.UPDATE or not change.old_tasks(step):
+        return ""
+    for caller in change.present_callers.get(step.spec.name, ()):
+        client = change.steps.get(caller.spec.name)
+        if client is None or client.is_dropped or not change.running(client):
+            continue
+        old = change.presently_called_ports(caller, step.spec.name)
+        new = change.called_ports(client, step.spec.name)
+        if old - new and new - old:
+            name = short_name(caller.spec)
+            return (
+                f"{name} may not reach it until both are updated, because {name} changes from"
+                f" port {min(old - new)} to {min(new - old)}. To avoid that, listen on both"
+                f" ports first, and change {name} in a later deploy"
+            )
+    return ""
+
+
+def hidden_name_gap(change: AppChange, step: ServiceStep) -> str:
+    """Return the gap of a new service that has the name of another app's working service.
+
+    A task's lookup prefers its own app's service from the moment that it exists.
+    """
+    if step.before is not None or is_job(step.spec):
+        return ""
+    for client in change.steps.values():
+        if client.before is None or not change.running(client):
+            continue
+        networks = change.networks_of(change.view, client.before.spec)
+        taken = names_on(step.spec.name, aliases_of(step.spec), networks)
+        if not (taken and change.presently_names(client.before, step.spec)):
+            continue
+        for other in change.view.services():
+            if app_of(other.spec.labels) == change.app:
+                continue
+            hidden = taken & names_on(other.spec.name, aliases_of(other.spec), networks)
+            is_called = hidden and change.presently_names(client.before, other.spec)
+            if is_called and readiness_of(change.view, other).running:
+                name = short_name(client.spec)
+                return (
+                    f"{name} cannot reach {min(hidden)} until this service is ready, because it"
+                    f" takes that name from {other.spec.name} at once. To avoid that, first"
+                    f" deploy {name} with the name {other.spec.name}"
+                )
     return ""
 
 

@@ -341,3 +341,58 @@ async def test_change_of_a_variable_announces_downtime_before_it_is_stored(shop)
     intent = checked.intent(APP, VARIABLE)
     await SettingsRollout(operations, deployer, intent, change).begin(announce)
     assert heard == [(True, revision)]
+
+
+@pytest.mark.parametrize(
+    ("old_url", "new_url", "image", "moves"),
+    [
+        ("http://api/", "http://api:8080/", "api:2", True),
+        ("http://api/", "http://api:8080/", "api:1", False),
+        ("http://api/", "http://api:80/v2", "api:2", False),
+        ("api:80", "api:80 api:8080", "api:2", False),
+        ("api:80 api:8080", "api:8080", "api:2", False),
+        ("api", "api:8080", "api:2", False),
+    ],
+)
+def test_backend_that_moves_to_another_port_is_announced(old_url, new_url, image, moves):
+    @simulated
+    async def run(shop):
+        await shop.deploy(app(web=server(environment={"API": old_url}), api="api:1"))
+        await shop.deploy(app(web=server(environment={"API": new_url}), api=image))
+        expected = (
+            "api: web may not reach it until both are updated, because web changes from port"
+            " 80 to 8080. To avoid that, listen on both ports first, and change web in a later"
+            " deploy"
+        )
+        assert announced(shop) == [expected] * moves
+        await shop.rollback()
+        assert ["from port 8080 to 80." in gap for gap in announced(shop)] == [True] * moves
+
+    run()
+
+
+@pytest.mark.parametrize(
+    ("url", "networks", "is_hidden"),
+    [
+        ("http://api/", ["default", "shared"], True),
+        ("http://other_api/", ["default", "shared"], False),
+        ("http://api/", ["default"], False),
+        ("http://api/", ["shared"], False),
+    ],
+)
+def test_added_service_that_hides_a_name_of_another_app_is_announced(url, networks, is_hidden):
+    @simulated
+    async def run(shop):
+        other = {"services": {"api": {"image": "api", "networks": {"shared": {}}}}}
+        await shop.deploy(other | {"networks": {"shared": {"name": "shared"}}}, "other")
+        web = server(environment={"API": url}, networks={name: {} for name in networks})
+        top = {"networks": {"default": {}, "shared": {"name": "shared", "external": True}}}
+        await shop.deploy({"services": {"web": web}} | top)
+        gaps = await planned(shop, {"services": {"web": web, "api": {"image": "api"}}} | top)
+        expected = (
+            "api: web cannot reach api until this service is ready, because it takes that name"
+            " from other_api at once. To avoid that, first deploy web with the name other_api"
+        )
+        assert gaps == [expected] * is_hidden
+
+    run()
