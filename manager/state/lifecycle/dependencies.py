@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from manager.state.view import View
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.defaults import is_job, job_schedule
@@ -13,7 +15,7 @@ def stored_dependencies(view: View, app: str) -> Mapping[str, Mapping[str, str]]
 
     That is the newest one, unless it has failed and the service has an earlier one's tasks.
     """
-    versions = sorted(view.all_keyed(AppVersion, app), key=lambda version: -version.number)
+    versions = _newest_first(view, app)
     if not versions:
         return {}
     if versions[0].state is not VersionState.FAILED:
@@ -23,22 +25,34 @@ def stored_dependencies(view: View, app: str) -> Mapping[str, Mapping[str, str]]
     return {name: waits[name] for name, waits in stored.items() if name in waits}
 
 
+def _newest_first(view: View, app: str) -> list[AppVersion]:
+    return sorted(view.all_keyed(AppVersion, app), key=lambda version: -version.number)
+
+
 def _version_of(spec: ServiceSpec, versions: Sequence[AppVersion]) -> AppVersion:
+    """A restart changes only `force_update`, and makes no version."""
+    template = replace(spec.task_template, force_update=0)
     same = (
         version
         for version in versions
         if version.state is not VersionState.FAILED
         if (stored := version.services.get(spec.name)) is not None
-        if stored.task_template == spec.task_template
+        if replace(stored.task_template, force_update=0) == template
     )
     return next(same, versions[0])
 
 
 def is_awaited_job(view: View, spec: ServiceSpec) -> bool:
-    """Whether a service depends on this job's completion, as on a migration."""
+    """Whether a service depends on this job's completion, as on a migration.
+
+    A failed version counts too: its job may run on while the service keeps its old tasks.
+    """
     if not is_job(spec) or job_schedule(spec):
         return False
-    waits = stored_dependencies(view, app_of(spec.labels)).values()
+    app = app_of(spec.labels)
+    waits = list(stored_dependencies(view, app).values())
+    for newest in _newest_first(view, app)[:1]:
+        waits += newest.depends_on.values()
     return any(own.get(spec.name) == "service_completed_successfully" for own in waits)
 
 

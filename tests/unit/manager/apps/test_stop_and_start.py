@@ -10,6 +10,7 @@ from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.history.versions import stored_versions
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
+from manager.apps.services.service_risks import stop_risks
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
 from manager.state.lifecycle.dependencies import stored_dependencies
@@ -297,3 +298,17 @@ async def test_dependencies_after_a_failed_deploy_are_those_of_the_version_that_
     await cluster.deploy(project(db="slow", web="crash"))
     assert cluster.versions() == {1: "deployed", 2: "failed"}
     assert list(stored_dependencies(cluster.memory, APP)[f"{APP}_web"]) == [f"{APP}_db"]
+    await restart(cluster)
+    assert list(stored_dependencies(cluster.memory, APP)[f"{APP}_web"]) == [f"{APP}_db"]
+
+
+@simulated
+async def test_new_migration_job_stays_protected_after_its_deploy_has_timed_out(cluster):
+    data = {"volumes": {"data": {}}}
+    await cluster.deploy(project(db=DB, web="web:1") | data)
+    migrate = {**after("endless", "db"), "restart": "no"}
+    waiting = after("web:2", "migrate", "completed_successfully")
+    await cluster.deploy(project(db=DB, migrate=migrate, web=waiting) | data, timeout=30)
+    assert (cluster.versions()[2], len(cluster.running("migrate"))) == ("failed", 1)
+    [risk] = stop_risks(cluster.memory, [cluster.service("migrate")])
+    assert "may be importing or migrating" in risk.message
