@@ -2,6 +2,7 @@
 
 import argparse
 import asyncio
+import select
 import shlex
 import sys
 from collections.abc import AsyncIterator
@@ -104,7 +105,7 @@ async def _run_attached(
             await client.send("POST", APP_RUN_START.path(app=app, id=event.id))
             has_started = asyncio.Event()
             ending = group.create_task(
-                _until_ended(events, has_started, _outlook(request, event))
+                _until_ended(events, has_started, _outlook(app, request, event))
             )
             if not (arguments.interactive or arguments.tty):
                 streams[1].write_eof()
@@ -123,7 +124,7 @@ async def _run_attached(
 async def _removed_afterwards(
     client: Client, request: RunRequest, run: RunEvent
 ) -> AsyncIterator[None]:
-    """Remove the run after its end or Ctrl-C. It stays only if the connection is lost."""
+    """Remove the run after its end or Ctrl-C. It stays only if a connection is lost."""
     is_connected = True
     try:
         with first_error():
@@ -131,9 +132,19 @@ async def _removed_afterwards(
     except Unavailable:
         is_connected = False
         raise
+    except BrokenPipeError:
+        is_connected = not _has_lost_session()
+        raise
     finally:
         if is_connected and request.outlives_client:
             await _remove(client, run)
+
+
+def _has_lost_session() -> bool:
+    """A lost SSH session closes standard error too. `| head` closes only standard output."""
+    poll = select.poll()
+    poll.register(sys.stderr, select.POLLERR | select.POLLHUP)
+    return bool(poll.poll(0))
 
 
 async def _remove(client: Client, run: RunEvent) -> None:
@@ -149,12 +160,12 @@ async def _remove(client: Client, run: RunEvent) -> None:
         )
 
 
-def _outlook(request: RunRequest, run: RunEvent) -> str:
+def _outlook(app: str, request: RunRequest, run: RunEvent) -> str:
     if not request.outlives_client:
         return "if it still runs, it is stopped within two minutes"
     return (
-        f"it goes on. `shoal logs {run.name}` shows its output, and"
-        f" `shoal app stop {run.name}` stops it"
+        f"it goes on. `shoal logs {run.name}` shows its output, `shoal history"
+        f" {app}/{request.service}` its result, and `shoal app stop {run.name}` stops it"
     )
 
 
