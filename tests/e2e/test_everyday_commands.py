@@ -191,9 +191,35 @@ def test_run_without_a_terminal_outlives_its_client_but_not_an_interrupt(shoal):
     shoal("exec", "db", "touch", "/data/go")
     shoal.until("logs", name, text="finished")
     eventually(
-        lambda: shoal("ps", APP), lambda text: re.search(r"db-run-\w+.* completed", text)
+        lambda: shoal("history", f"{APP}/db"),
+        lambda text: re.search(rf"succeeded .*{name.removeprefix(f'{APP}_')}", text),
     )
     shoal("app", "stop", name)
+
+
+@pytest.mark.release
+def test_run_outlives_a_lost_ssh_session_but_not_the_reader_of_its_output(shoal):
+    script = "until [ -e /data/done ]; do echo working; sleep 0.2; done; exit 3"
+
+    def close_pipes(**stderr):
+        pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, **stderr}
+        with shoal.start("run", "db", "sh", "-c", script, **pipes) as client:
+            assert client.stdout.readline()
+            for pipe in filter(None, (client.stderr, client.stdout)):
+                pipe.close()
+            assert client.wait() == 128 + signal.SIGPIPE
+
+    close_pipes(stderr=subprocess.DEVNULL)
+    eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
+    close_pipes(stderr=subprocess.PIPE)
+    [name] = [name for name in shoal.services() if "-run-" in name]
+    shoal("exec", "db", "touch", "/data/done")
+    row = rf"failed +3 +shoal run +{name.removeprefix(f'{APP}_')}"
+    history = eventually(
+        lambda: shoal("history", f"{APP}/db"), lambda text: re.search(row, text)
+    )
+    shoal("app", "stop", name)
+    shoal.until("logs", f"{APP}/db", "--task", history.split()[-1], text="working")
 
 
 def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):

@@ -8,7 +8,7 @@ from manager.orchestration.job_history.observation import (
     observed_history,
     with_skipped_times,
 )
-from manager.orchestration.job_history.records import job_named
+from manager.orchestration.job_history.records import job_named, service_named
 from manager.orchestration.services.cron_jobs import planned_run, run_start
 from manager.state.pauses import CRON_JOBS
 from manager.state.view import View, is_lost, is_stopped
@@ -26,7 +26,7 @@ Mask = Callable[[str], str]
 
 
 def job_names(view: View, app: str) -> list[str]:
-    """Return an app's jobs, also the removed ones that have a history."""
+    """Return an app's jobs, and its other or removed services that have a history."""
     present = {short_name(s.spec) for s in view.services_of_app(app) if is_job(s.spec)}
     return sorted(present | {record.job for record in view.all_keyed(JobHistory, app)})
 
@@ -35,13 +35,14 @@ def job_runs(view: View, app: str, job: str, now: datetime, mask: Mask) -> JobRu
     history, service = observed_history(view, app, job, now), job_named(view, app, job)
     if service is not None:
         history = with_skipped_times(history, service.spec, now)
+    present = service_named(view, app, job)
     next_run = planned_run(view, service) if service is not None else None
     return JobRuns(
         job=job,
         schedule=job_schedule(service.spec) if service and is_periodic(service.spec) else "",
-        is_removed=service is None,
+        is_removed=present is None,
         next_run=next_run,
-        no_next_run="" if next_run else _why_no_next_run(view, service),
+        no_next_run="" if next_run else _why_no_next_run(view, present),
         runs=tuple(_entry(view, job, run, now, mask) for run in history.runs),
     )
 
@@ -49,6 +50,8 @@ def job_runs(view: View, app: str, job: str, now: datetime, mask: Mask) -> JobRu
 def _why_no_next_run(view: View, job: Service | None) -> str:
     if job is None:
         return "none: the job was removed"
+    if not is_job(job.spec):
+        return "none: these are the one-off tasks of a service"
     if is_stopped(view, job):
         return "none while the job is stopped"
     if not is_periodic(job.spec):
@@ -61,9 +64,10 @@ def _why_no_next_run(view: View, job: Service | None) -> str:
 
 
 def _entry(view: View, job: str, run: JobRun, now: datetime, mask: Mask) -> JobRunEntry:
-    tasks = tuple(_task(view, job, task, now, mask) for task in run.tasks)
+    tasks = tuple(_task(view, run.one_off or job, task, now, mask) for task in run.tasks)
     is_unseen = run.state is RunState.RUNNING and not run.has_more_tasks
     is_unseen = is_unseen and all(task.state != RunState.RUNNING for task in tasks)
+    other = "not the job's own command" if run.is_other_command else ""
     return JobRunEntry(
         number=run.number,
         trigger=run.trigger.value,
@@ -71,7 +75,8 @@ def _entry(view: View, job: str, run: JobRun, now: datetime, mask: Mask) -> JobR
         started_at=run.began_at,
         ended_at=run.ended_at,
         times=run.times,
-        reason="; ".join(filter(None, (_span(run), run.reason, _about_tasks(run)))),
+        reason="; ".join(filter(None, (_span(run), run.reason, other, _about_tasks(run)))),
+        is_other_command=run.is_other_command,
         tasks=tasks,
     )
 

@@ -21,7 +21,9 @@ def all_jobs(view: View) -> Iterable[str]:
     specs = (
         service.spec for service in view.services() if not is_temporary(service.spec.labels)
     )
-    return dict.fromkeys((*recorded, *(key for spec in specs for key in _keys(view, spec))))
+    jobs = (key for spec in specs for key in _keys(view, spec))
+    origins = filter(None, (view.service(run.origin) for run in view.all_keyed(OneOff)))
+    return dict.fromkeys((*recorded, *jobs, *(_key_of(origin.spec) for origin in origins)))
 
 
 @on_change_of(Service, Task, Node, ServiceStop, OneOff, PendingTakeOver, JobHistory)
@@ -42,12 +44,16 @@ def job(event: Event, view: View) -> Iterable[str]:
 
 
 def _keys(view: View, spec: ServiceSpec) -> list[str]:
-    """A one-off task wakes all jobs of its app, because its own job may be gone."""
+    """A one-off task wakes all histories of its app, because its own service may be gone."""
     if not is_job(spec) or not (app := app_of(spec.labels)):
         return []
     if is_temporary(spec.labels):
         return [key for key in all_jobs(view) if key.partition("/")[0] == app]
-    return [f"{app}/{short_name(spec)}"]
+    return [_key_of(spec)]
+
+
+def _key_of(spec: ServiceSpec) -> str:
+    return f"{app_of(spec.labels)}/{short_name(spec)}"
 
 
 def _key(record: JobHistory) -> str:

@@ -10,7 +10,7 @@ from itertools import islice, takewhile
 
 from msgspec.structs import replace
 
-from manager.orchestration.job_history.records import job_named, stored_history
+from manager.orchestration.job_history.records import KEPT_RUNS, service_named, stored_history
 from manager.orchestration.job_history.run_states import is_current, updated_run
 from manager.orchestration.tasks.cron_schedules import due_times, tasks_in_progress
 from manager.state.lifecycle.restores import is_being_restored
@@ -19,10 +19,10 @@ from manager.state.view import View, is_stopped
 from shoal.model.apps.job_history import JobHistory, JobRun, Obstacle, RunState, Trigger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.defaults import is_periodic, job_schedule
+from shoal.model.defaults import is_job, is_periodic, job_schedule
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import ServiceID
-from shoal.model.objects import Service
+from shoal.model.objects import EPOCH, Service
 from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 
@@ -43,12 +43,12 @@ _LATE_SECONDS = 60
 
 def observed_history(view: View, app: str, job: str, now: datetime) -> JobHistory:
     """Return the stored history with new runs, and with the present states of open ones."""
-    history, service = stored_history(view, app, job), job_named(view, app, job)
-    new = list(_new_runs(view, history, service)) if service is not None else []
+    history, service = stored_history(view, app, job), service_named(view, app, job)
     history = replace(history, runs=tuple(updated_run(view, r) for r in history.runs))
     if service is None:
         return replace(history, obstacle=None, obstacle_since=None)
-    for run in new:
+    own = _new_runs(view, history, service) if is_job(service.spec) else ()
+    for run in (*own, *_new_one_offs(view, history, service)):
         if run.service_id == service.id:
             history = _before_own_run(history, service, run)
         history = _with_run(history, updated_run(view, run))
@@ -141,7 +141,7 @@ def _last_own_run(history: JobHistory) -> JobRun | None:
 def _obstacle(
     view: View, history: JobHistory, job: Service, now: datetime
 ) -> tuple[Obstacle | None, datetime | None]:
-    if not is_periodic(job.spec):
+    if not (is_job(job.spec) and is_periodic(job.spec)):
         return None, None
     run = _last_own_run(history) if history.service_id == job.id else None
     if is_stopped(view, job) and (stop := view.keyed(ServiceStop, job.id)):
@@ -155,7 +155,7 @@ def _obstacle(
 
 
 def _new_runs(view: View, history: JobHistory, job: Service) -> Iterator[JobRun]:
-    """Yield the runs that have no entry yet: the job's own, and then its one-off tasks."""
+    """Yield the job's own runs that have no entry yet."""
     last = history.iteration if history.service_id == job.id else -1
     starts: dict[int, datetime] = {}
     for task in view.tasks_of_service(job.id):
@@ -169,7 +169,6 @@ def _new_runs(view: View, history: JobHistory, job: Service) -> Iterator[JobRun]
             service_id=job.id, iteration=iteration, state=RunState.WAITING, began_at=began_at
         )
         yield replace(run, trigger=_trigger(view, job)) if is_current(job, run) else run
-    yield from _new_one_offs(view, history, job)
 
 
 def _trigger(view: View, job: Service) -> Trigger:
@@ -195,24 +194,25 @@ def _trigger(view: View, job: Service) -> Trigger:
 
 
 def _new_one_offs(view: View, history: JobHistory, job: Service) -> Iterator[JobRun]:
-    """An ended one is never new: its entry may have left the history already."""
+    """An ended or old one is never new: its entry may have left the history already."""
     recorded = {run.service_id for run in history.runs}
+    is_full = len(history.runs) >= KEPT_RUNS
+    oldest = min(run.began_at for run in history.runs[-KEPT_RUNS:]) if is_full else EPOCH
     for record in view.all_keyed(OneOff):
         identity = ServiceID(record.id.partition("/")[2])
         if record.origin != job.id or not record.may_start or identity in recorded:
             continue
         for task in view.tasks_of_service(identity):
-            if (
-                task.wanted
-                and not task.ended
-                and _program(task.service_spec) == _program(job.spec)
-            ):
+            if task.wanted and not task.ended and task.created_at > oldest:
+                is_own_command = _program(task.service_spec) == _program(job.spec)
                 yield JobRun(
                     service_id=identity,
                     iteration=task.job_iteration or 0,
                     trigger=Trigger.ONE_OFF,
                     state=RunState.WAITING,
                     began_at=task.created_at,
+                    one_off=short_name(task.service_spec),
+                    is_other_command=is_job(job.spec) and not is_own_command,
                 )
 
 

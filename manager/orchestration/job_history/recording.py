@@ -8,7 +8,7 @@ from datetime import datetime
 from manager.orchestration.job_history.observation import observed_history, with_scheduled_run
 from manager.orchestration.job_history.records import (
     forgetting_removed_jobs,
-    job_named,
+    service_named,
     storing,
 )
 from manager.state.view import View
@@ -26,7 +26,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if not (view.services_of_app(app) or view.all_keyed(AppVersion, app)):
         return NOTHING  # the history goes with its app
     changes = storing(view, app, observed_history(view, app, job, now), now)
-    if not changes and job_named(view, app, job) is None:
+    if not changes and service_named(view, app, job) is None:
         changes = tuple(forgetting_removed_jobs(view, app))
     return Decision(groups=(Group(changes, "the history of a job"),)) if changes else NOTHING
 

@@ -23,8 +23,13 @@ KEPT_REMOVED_JOBS = 10
 
 
 def job_named(view: View, app: str, job: str) -> Service | None:
-    services = view.services_of_app(app)
-    return next((s for s in services if is_job(s.spec) and short_name(s.spec) == job), None)
+    service = service_named(view, app, job)
+    return service if service is not None and is_job(service.spec) else None
+
+
+def service_named(view: View, app: str, name: str) -> Service | None:
+    """A service that is no job has a history too, of its one-off tasks."""
+    return next((s for s in view.services_of_app(app) if short_name(s.spec) == name), None)
 
 
 def stored_history(view: View, app: str, job: str) -> JobHistory:
@@ -50,8 +55,8 @@ def storing(view: View, app: str, history: JobHistory, now: datetime) -> tuple[C
 
 
 def forgetting_removed_jobs(view: View, app: str) -> Iterator[Change]:
-    """Yield the changes that delete the histories of all but the last removed jobs."""
-    present = {short_name(s.spec) for s in view.services_of_app(app) if is_job(s.spec)}
+    """Yield the changes that delete the histories of all but the last removed services."""
+    present = {short_name(s.spec) for s in view.services_of_app(app)}
     removed = {record.job for record in view.all_keyed(JobHistory, app)} - present
 
     def last_activity(job: str) -> tuple[datetime, str]:

@@ -6,9 +6,10 @@ from msgspec.structs import replace
 
 from manager.state.view import View, creation_order, is_stopped
 from shoal.model.apps.job_history import JobRun, RunState, RunTask
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import ended_with_host
+from shoal.model.stored_causes import EXITS, ended_with_host, parse_cause
 
 KEPT_TASKS = 10
 REASON_LENGTH = 200
@@ -86,7 +87,7 @@ def _observed(view: View, task: Task, before: RunTask | None, *, is_replaced: bo
     elif state is RunState.RUNNING:
         began_at = status.timestamp
     ended_at = status.timestamp if task.ended else task.updated_at
-    reason = status.err
+    reason = _error(task)
     if state is RunState.INTERRUPTED and not reason:
         if is_replaced:
             reason = "a new run replaced it"
@@ -105,6 +106,17 @@ def _observed(view: View, task: Task, before: RunTask | None, *, is_replaced: bo
         reason=reason if len(reason) <= REASON_LENGTH else f"{reason[: REASON_LENGTH - 1]}…",
         has_log=bool(status.container and status.container.container_id),
     )
+
+
+def _error(task: Task) -> str:
+    """A node's error at the start of a one-off task may quote a secret of its command line."""
+    error, state = task.status.err, task.status.state
+    is_from_node = bool(error) and state > TaskState.ASSIGNED
+    if not (is_from_node and is_one_off(task.service_spec.labels)):
+        return error
+    if parse_cause(error).kind in EXITS or ended_with_host(error):
+        return error
+    return "it could not be started" if _state_of(task) is RunState.FAILED else ""
 
 
 def _exit_code(task: Task, state: RunState) -> int | None:

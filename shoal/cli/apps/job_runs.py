@@ -14,7 +14,7 @@ _HEADER = ("RUN", "STARTED", "DURATION", "STATE", "EXIT", "BY", "TASK", "NODE", 
 
 def print_jobs(app: str, jobs: Sequence[JobRuns], now: datetime) -> None:
     """Print the last and the next run of each job."""
-    print(f"\nJobs; `shoal history {app}/JOB` lists the runs of one:")
+    print(f"\nJobs and one-off tasks; `shoal history {app}/JOB` lists the runs of one:")
     print_table(
         ("JOB", "LAST RUN", "NEXT RUN"),
         ((job.job, _last_run(job, now), _next_run(job)) for job in jobs),
@@ -36,10 +36,10 @@ def print_runs(app: str, job: JobRuns, now: datetime) -> None:
 
 
 def _last_run(job: JobRuns, now: datetime) -> str:
-    if not job.runs:
+    if not (runs := [run for run in job.runs if not run.is_other_command]):
         return "none recorded"
-    last = next((run for run in reversed(job.runs) if run.number), job.runs[-1])
-    since = job.runs[-1].state if job.runs[-1] is not last else ""
+    last = next((run for run in reversed(runs) if run.number), runs[-1])
+    since = runs[-1].state if runs[-1] is not last else ""
     return f"{last.state}, {ago(last.started_at, now)}" + (since and f"; later ones {since}")
 
 

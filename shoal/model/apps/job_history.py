@@ -1,4 +1,4 @@
-"""The stored runs of an app's jobs. Pure.
+"""The stored runs of an app's jobs, and the one-off tasks of all its services. Pure.
 
 A record names the tasks of a run, whose logs stay on their nodes. It keeps no task alive.
 """
@@ -34,7 +34,7 @@ class RunState(StrEnum):
 
 
 class Trigger(StrEnum):
-    """What started a run. `ONE_OFF` is a `shoal run` with the job's own command."""
+    """What started a run. `ONE_OFF` is a `shoal run`."""
 
     UNKNOWN = ""
     SCHEDULE = "schedule"
@@ -83,6 +83,8 @@ class JobRun(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
         service_id: with `iteration`, it identifies the run's tasks.
         times: how often the job was due in a span; 0 if that is not known.
         tasks: oldest first. With `has_more_tasks`, those that did not succeed are preferred.
+        one_off: the name of a one-off task. Its command is not kept: it may hold a secret.
+        is_other_command: a job's one-off task did not run the job's own command.
     """
 
     number: int = 0
@@ -96,6 +98,8 @@ class JobRun(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     reason: str = ""
     tasks: tuple[RunTask, ...] = ()
     has_more_tasks: bool = False
+    one_off: str = ""
+    is_other_command: bool = False
 
 
 class JobHistory(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -37,6 +37,7 @@ class JobRunEntry(FullJSON, frozen=True, kw_only=True):
         started_at: of a span, the first time that the job was due, and `ended_at` the last.
         times: how often the job was due in a span, counted up to 1,000; 0 if not known.
         reason: what a reader must know besides the state, in words.
+        is_other_command: a `shoal run` with another command, so no result of the job itself.
         tasks: oldest first; at most 10.
     """
 
@@ -47,11 +48,12 @@ class JobRunEntry(FullJSON, frozen=True, kw_only=True):
     ended_at: datetime | None = None
     times: int = 0
     reason: str = ""
+    is_other_command: bool = False
     tasks: tuple[JobRunTask, ...] = ()
 
 
 class JobRuns(FullJSON, frozen=True, kw_only=True):
-    """A job of an app, with its recorded runs, oldest first.
+    """A job with its recorded runs, or another service with its one-off tasks; oldest first.
 
     Attributes:
         no_next_run: why there is no `next_run`, in words.

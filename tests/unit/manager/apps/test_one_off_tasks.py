@@ -6,14 +6,19 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.api_views.job_runs import job_names, job_runs
 from manager.apps.commands.runs import LEASE, Runs
 from manager.apps.history.history_store import read_history
+from manager.orchestration.job_history.records import KEPT_RUNS, KEPT_TROUBLES
 from manager.orchestration.services.one_off_tasks import KEPT_WITHOUT_CLIENT, decide
 from shoal.model.api.apps.lifecycle import RunRequest
+from shoal.model.apps.job_history import JobHistory
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import APP, project, simulated
 from tests.unit.manager.apps.test_stop_and_start import start, stop
@@ -236,3 +241,53 @@ async def test_run_starts_no_second_server_on_the_data(cluster):
     assert "it is stopping, so try again" in (await start(cluster)).failures[0].message
     await asyncio.sleep(5)
     assert (await start(cluster)).succeeded
+
+
+def history_of(cluster, name):
+    return job_runs(cluster.memory, APP, name, cluster.manager.clock.now(), str)
+
+
+@simulated
+async def test_history_of_a_server_keeps_the_result_of_a_run_that_lost_its_client(cluster):
+    await cluster.deploy(project(web="web"))
+    assert job_names(cluster.memory, APP) == []
+    run = await create(cluster, "web", "migrate", "--password=hush", outlives_client=True)
+    async with followed(cluster, run):
+        await runs(cluster).start(run.id)
+        await asyncio.sleep(10)
+    [task] = tasks(cluster, run)
+    container = ContainerStatus(container_id="c", exit_code=3)
+    failed = TaskStatus(state=TaskState.FAILED, err=Why.EXITED(3).text, container=container)
+    await cluster.report(task, failed, delay=60)
+    await asyncio.sleep(KEPT_WITHOUT_CLIENT.total_seconds() + 60)
+    assert is_gone(cluster, run)
+    history = history_of(cluster, "web")
+    [entry] = history.runs
+    [result] = entry.tasks
+    assert (job_names(cluster.memory, APP), history.is_removed) == (["web"], False)
+    assert (entry.trigger, entry.state, result.exit_code) == ("shoal run", "failed", 3)
+    assert f"{APP}_{result.name}".startswith(f"{run.spec.name}.")
+    assert 60 < (result.ended_at - result.started_at).total_seconds() < 80
+    assert "hush" not in repr(cluster.memory.all_keyed(JobHistory))
+
+
+@simulated
+async def test_history_does_not_quote_a_command_that_could_not_start(cluster):
+    await cluster.deploy(project(web="web"))
+    error = 'exec: "mysql -phush": executable file not found in $PATH'
+    cluster.start_fault = lambda _: TaskStatus(state=TaskState.FAILED, err=error)
+    await create(cluster, "web", "mysql -phush", detach=True)
+    await asyncio.sleep(10)
+    [entry] = history_of(cluster, "web").runs
+    assert (entry.state, entry.tasks[0].reason) == ("failed", "it could not be started")
+    assert "hush" not in repr(cluster.memory.all_keyed(JobHistory))
+
+
+@simulated
+async def test_history_of_many_runs_at_once_is_bounded_and_settles(cluster):
+    await cluster.deploy(project(web="web"))
+    for _ in range(KEPT_RUNS + KEPT_TROUBLES + 2):
+        await create(cluster, "web", "work", detach=True)
+        await asyncio.sleep(2)
+    numbers = [entry.number for entry in history_of(cluster, "web").runs]
+    assert numbers == list(range(3, KEPT_RUNS + KEPT_TROUBLES + 3))

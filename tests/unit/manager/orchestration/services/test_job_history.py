@@ -164,8 +164,8 @@ def test_forced_update_is_a_manual_run_that_interrupts_the_scheduled_one():
     assert story(there) == [(1, "schedule", "interrupted", 0), (2, "manual", "succeeded", 0)]
 
 
-@pytest.mark.parametrize(("args", "runs"), [(None, 1), (("sh",), 0)])
-def test_one_off_task_is_a_run_only_with_the_command_of_the_job(args, runs):
+@pytest.mark.parametrize(("args", "is_other"), [(None, False), (("sh",), True)])
+def test_one_off_task_with_another_command_is_no_result_of_the_job(args, is_other):
     there, spec = cluster(hourly()), hourly()
     labels = {**spec.labels, RUN_OF_LABEL: spec.name, JOB_SCHEDULE: AT_UPDATES}
     container = spec.task_template.container_spec
@@ -176,7 +176,8 @@ def test_one_off_task_is_a_run_only_with_the_command_of_the_job(args, runs):
     there.put(OneOff(id=OneOff.id_for("s2"), origin=service(there).id, may_start=True))
     there.put(replace(make_service(spec=copy, job_status=JobStatus()), id="s2"))
     until_minute(there, 30)
-    assert story(there) == [(1, "shoal run", "succeeded", 0)] * runs
+    assert story(there) == [(1, "shoal run", "succeeded", 0)]
+    assert shown(there).runs[0].is_other_command is is_other
     assert job_names(there.tables, "shop") == ["seed"]
 
 

@@ -17,6 +17,7 @@ export interface JobRunEntry {
   EndedAt: string | null;
   Times: number;
   Reason: string;
+  IsOtherCommand: boolean;
   Tasks: JobRunTask[];
 }
 

@@ -39,7 +39,7 @@ export function AppJobs({ app }: { app: string }) {
       title: "Job",
       cell: ({ Job }) => <a href={`${link("stacks", app, "jobs")}?job=${encodeURIComponent(Job)}`}>{Job}</a>,
     },
-    { title: "Last run", cell: (job) => <LastRun runs={job.Runs} /> },
+    { title: "Last run", cell: (job) => <LastRun runs={job.Runs.filter((run) => !run.IsOtherCommand)} /> },
     { title: "Next run", cell: (job) => <NextRun job={job} /> },
   ];
   return (
