@@ -15,7 +15,7 @@ from manager.apps.intents.kinds import Deploy
 from manager.apps.volumes.shared_seeds import reseeded_services
 from manager.state.view import View
 from shoal.model.api.apps.deploys import DeployRequest
-from shoal.model.apps.backup_or_restore import BackupRule
+from shoal.model.apps.backup_or_restore import BackupRule, backup_risk
 from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import ProjectOrigin
@@ -68,7 +68,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         orphans=() if request.remove_orphans else orphans,
         named=tuple(names[key] for key in request.services),
         forced=tuple(names[key] for key in forced),
-        backup=BackupRule.NONE if request.no_backup else BackupRule.TRY,
+        backup=_backup_rule(app.name, request),
         backup_wait=request.backup_wait,
         is_unbuilt=bool(request.unbuilt),
         origin=request.origin or origin_of(request.written),
@@ -84,6 +84,11 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         request_id=request.request_id,
         ingress_email=request.email,
     )
+
+
+def _backup_rule(app: str, request: DeployRequest) -> BackupRule:
+    is_skipped = request.no_backup or backup_risk(app).is_among(request.confirmed or ())
+    return BackupRule.NONE if is_skipped else BackupRule.IF_SCHEDULED
 
 
 def _orphans(view: View, app: AppSpec, request: DeployRequest) -> tuple[str, ...]:

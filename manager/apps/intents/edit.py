@@ -54,7 +54,7 @@ def edit_intent(view: View, before: Converted, after: Converted) -> Edit:
     return Edit(
         app=replace(changed, services=services, notices=notices),
         removed=removed,
-        backup=BackupRule.TRY,
+        backup=BackupRule.IF_SCHEDULED,
     )
 
 

@@ -62,7 +62,7 @@ class _Request(Struct, frozen=True, kw_only=True):
         is_from_git: a source's job asks for it, and no user is watching.
         skip_data_check: an image that does not suit a database's files is only a warning.
         backup: whether the app's volumes are backed up before an image changes.
-        backup_wait: the seconds to wait for that; 0 leaves it to the labels and the default.
+        backup_wait: the seconds to wait for that; 0 leaves it to the labels.
     """
 
     app: AppSpec
@@ -200,7 +200,7 @@ class ChangeValues(_Request, frozen=True, kw_only=True):
     change: StoreChange
     command: str
     retried: frozenset[SettingKey] | None = None
-    backup: BackupRule = BackupRule.TRY
+    backup: BackupRule = BackupRule.IF_SCHEDULED
 
 
 class ChangeDomains(_Request, frozen=True, kw_only=True):
@@ -208,7 +208,8 @@ class ChangeDomains(_Request, frozen=True, kw_only=True):
 
     change: StoreChange
     removed: frozenset[str] = frozenset()
-    backup: BackupRule = BackupRule.TRY  # it may take over a change of an image's variable
+    # It may take over a change of an image's variable.
+    backup: BackupRule = BackupRule.IF_SCHEDULED
 
 
 class Scale(_Request, frozen=True, kw_only=True):

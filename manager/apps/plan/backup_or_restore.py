@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from manager.apps.history.releases import History
 from manager.apps.history.version_backups import present_data
-from manager.apps.intents.kinds import Deploy, UpdateImages
+from manager.apps.intents.kinds import Deploy, Intent, UpdateImages
 from manager.apps.plan.backup_wait import labelled_wait, slow_backup_notices
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import ServiceStep
@@ -12,6 +12,7 @@ from manager.apps.render.target import Target
 from manager.operations.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.model.apps.backup_or_restore import (
+    NO_BACKUP_FLAG,
     BackupRule,
     DataWork,
     Stage,
@@ -47,6 +48,7 @@ async def with_data_work(
         stage=Stage.SWAP if rule is BackupRule.NONE else Stage.BACKUP,
         rule=rule,
         wait_seconds=target.intent.backup_wait or labelled_wait(view, app, plan.services),
+        way_on=_way_on(target.intent),
         backup=present_data(view, history, plan.version),
     )
     if swap is not None:
@@ -56,12 +58,21 @@ async def with_data_work(
     if rule is not BackupRule.NONE:
         wait = work.longest_wait
         limit = f", for up to {wait_text(wait.total_seconds())}" if wait else ""
-        has_flag = isinstance(target.intent, Deploy | UpdateImages)
-        skip = "; --no-backup skips that" if has_flag else ""
-        detail = f"the volumes of {app} are backed up first{limit}{skip}"
+        detail = f"the volumes of {app} are backed up first{limit}; {work.way_on} skips that"
         notices = (*plan.notices, *slow_backup_notices(view, work))
         plan = replace(plan, details=(*plan.details, detail), notices=notices)
     return replace(plan, work=work)
+
+
+def _way_on(intent: Intent) -> str:
+    app = intent.app.name
+    if intent.is_from_git:
+        return f"`shoal git sync {app} --yes`"
+    if isinstance(intent, UpdateImages) and intent.is_scheduled:
+        return f"`shoal update {app} {NO_BACKUP_FLAG}`"
+    if isinstance(intent, Deploy | UpdateImages):
+        return NO_BACKUP_FLAG
+    return f"`shoal deploy {NO_BACKUP_FLAG}`"
 
 
 def _check_restored_images(target: Target) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from manager.apps.plan.steps import ServiceStep
 from manager.state.view import View
-from shoal.model.apps.backup_or_restore import LONGER_WAIT, BackupRule, DataWork, wait_text
+from shoal.model.apps.backup_or_restore import LONGER_WAIT, DataWork, wait_text
 from shoal.model.backups.backup_work import MOST_ON_A_NODE, BackupWork
 from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.shoal_labels import BACKUP_WAIT, duration
@@ -26,10 +26,9 @@ def labelled_wait(view: View, app: str, steps: Iterable[ServiceStep]) -> int:
 def slow_backup_notices(view: View, work: DataWork) -> Iterator[str]:
     wait, seconds = work.longest_wait, _last_seconds(view, work.app)
     if wait is not None and round(seconds) > wait.total_seconds():
-        outcome = "go on without a backup" if work.rule is BackupRule.TRY else "fail"
         yield (
             f"the last backup of {work.app} took {wait_text(seconds)}, but this deploy waits"
-            f" only {wait_text(wait.total_seconds())}, so it may {outcome}. {LONGER_WAIT}"
+            f" only {wait_text(wait.total_seconds())}, so it may fail. {LONGER_WAIT}"
         )
 
 

@@ -11,8 +11,10 @@ from manager.apps.history.releases import is_of_settings
 from manager.apps.history.versions import followed_version, overruled, stored_versions
 from manager.automation.git.branches import UNFINISHED, queued, successor
 from manager.automation.git.waiting_risks import without_id
+from manager.state.data_locks import work_of
 from manager.state.view import View, is_stopped
 from shoal.model.api.apps.git_sources import LIVE, BranchState
+from shoal.model.apps.backup_or_restore import backup_risk
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import ENGINE_API
@@ -91,6 +93,8 @@ def _by_rollout(
         return queued(branch, ids.new())
     if job is not None and job.result is None:  # it still writes the end of the log
         return branch
+    if rollout is not None and (work := work_of(view, rollout)) and work.has_failed_backup:
+        return _by_job(branch, Unconfirmed((backup_risk(branch.app),)), now)
     return _by_job(branch, _as_result(result, rollout), now)
 
 

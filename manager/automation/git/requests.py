@@ -283,6 +283,8 @@ class SourceRequests:
             return Group(()), None
         accepted = [r for r in waiting_risks(view, branch) if r.is_among(request.confirmed)]
         confirmed = tuple(risk.confirmation for risk in accepted)
+        if branch.begun:  # only its backup has failed, so the plan's risks stay accepted
+            confirmed = (*branch.confirmed, *confirmed)
         is_retrying = branch.state == BranchState.RETRYING and not branch.begun
         again = replace(
             queued(branch, branch.attempt if is_retrying else self._operations.ids.new()),

@@ -7,14 +7,14 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.units import go_duration
 from shoal.model.objects import KeyedObject
 from shoal.model.requested_backups import KEPT_FOR
 from shoal.model.shoal_labels import BACKUP_WAIT
 
-DEPLOY_WAIT = timedelta(seconds=60)
-"""How long a rollout with `BackupRule.TRY` waits for its backup, unless it sets a limit."""
 LONGER_WAIT = f"To wait longer, use --backup-wait or the service label {BACKUP_WAIT}"
+NO_BACKUP_FLAG = "--no-backup"
 _NOTABLE_DELAY = timedelta(seconds=5)
 _PLAIN_SECONDS = 300
 ROLLBACK_RUN = "rollback-"
@@ -25,8 +25,7 @@ class BackupRule(StrEnum):
     """Whether a rollout that changes an image first backs up the app's volumes."""
 
     NONE = "none"
-    TRY = "try"
-    """If backups are scheduled. After a failure or its longest wait, it warns and goes on."""
+    TRY = "try"  # COMPAT(stored 0.7): Its deploys have this in place of `IF_SCHEDULED`.
     IF_SCHEDULED = "if-scheduled"
     """If backups are scheduled, the backup must succeed."""
     REQUIRED = "required"
@@ -108,6 +107,8 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
         wait_seconds: how long the flag or label lets it wait for its backup; 0 if neither does.
         began_at: when the first volume's backup began.
         waits_for: what keeps the next volume's backup from beginning; empty while one runs.
+        way_on: what the user runs to go on without the backup.
+        has_failed_backup: that is why its stage is `FAILED`.
         job: the ID of the job that replaces data, such as an `AppRestore.run`; empty if none.
         bound: the services whose present specs must never run on the new data.
         retry: the command that repeats the job.
@@ -128,6 +129,8 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     wait_seconds: int = 0
     began_at: datetime | None = None
     waits_for: str = ""
+    way_on: str = NO_BACKUP_FLAG
+    has_failed_backup: bool = False
     job: str = ""
     bound: tuple[str, ...] = ()
     retry: str = ""
@@ -140,9 +143,7 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
     @property
     def longest_wait(self) -> timedelta | None:
         """How long the rollout waits for its backup; None if it waits until that ends."""
-        if self.wait_seconds:
-            return timedelta(seconds=self.wait_seconds)
-        return DEPLOY_WAIT if self.rule is BackupRule.TRY else None
+        return timedelta(seconds=self.wait_seconds) if self.wait_seconds else None
 
     def after_wait(self, limit: timedelta) -> "DataWork":
         """Return the work once its backup has missed the limit."""
@@ -160,21 +161,27 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     def after_backup(self, error: str = "") -> "DataWork":
         """Return the work once its backup is complete, or has failed."""
-        work = replace(self, stage=Stage.SWAP if self.job else Stage.READY)
         if not error:
-            return work
-        work = replace(work, backup=replace(self.backup, snapshots=()))
-        error = error.rstrip(".")
-        if self.rule is BackupRule.TRY:
-            warning = (
-                f"the deploy went on without a backup of {self.app}, so a rollback cannot"
-                f" return to the data from just before it: {error}"
-            )
-            return replace(work, warnings=(warning,))
-        advice = (
-            "Fix that, or update with --no-backup, after which no rollback restores the data"
+            return replace(self, stage=Stage.SWAP if self.job else Stage.READY)
+        return replace(
+            self,
+            stage=Stage.FAILED,
+            has_failed_backup=True,
+            backup=replace(self.backup, snapshots=()),
+            error=f"its backup failed: {error.rstrip('.')}. Fix that, or go on with"
+            f" {self.way_on}, after which no rollback restores the data",
         )
-        return replace(work, stage=Stage.FAILED, error=f"its backup failed: {error}. {advice}")
+
+
+def backup_risk(app: str) -> RiskyChange:
+    """Return what a commit waits with after its backup has failed. Its text confirms it."""
+    return RiskyChange(
+        kind="backup-failed",
+        service="",
+        message=f"the backup of {app} has failed: `shoal git logs {app}` has the cause, and"
+        f" `shoal git sync {app}` tries again. If you accept this, the commit is deployed"
+        " without a backup, and no rollback restores the data",
+    )
 
 
 def wait_text(seconds: float) -> str:

@@ -12,6 +12,7 @@ from manager.state.data_locks import way_out, work_of
 from manager.state.view import View
 from shoal.model.api.apps.deploys import Progress
 from shoal.model.apps.backup_or_restore import (
+    NO_BACKUP_FLAG,
     ROLLBACK_RUN,
     BackupRule,
     DataWork,
@@ -48,9 +49,12 @@ def _backup_line(work: DataWork) -> Progress:
     if work.stage is Stage.BACKUP:
         wait = work.longest_wait
         limit = f"up to {wait_text(wait.total_seconds())}" if wait else ""
+        # `git sync --yes` is of use only once the backup has failed.
+        skip = f"{NO_BACKUP_FLAG} skips it" if work.way_on == NO_BACKUP_FLAG else ""
+        state, wait_detail = "Saving", limit and f"waits {limit}"
         if work.waits_for:
-            return line(state="Waiting", detail=f"{limit} for {work.waits_for}".strip())
-        return line(state="Saving", detail=limit and f"waits {limit}")
+            state, wait_detail = "Waiting", f"{limit} for {work.waits_for}".strip()
+        return line(state=state, detail="; ".join(filter(None, (wait_detail, skip))))
     if work.backup.snapshots:
         detail = f"{work.backup.id}, kept for {KEPT_FOR.days} days"
         return line(state="Saved", detail=detail, done=True)

@@ -79,7 +79,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         force_recreate: replace the tasks of the chosen services even if nothing has changed.
         pull: follow tags that have moved, also in an app with data.
         no_backup: do not back up the volumes before an image changes.
-        backup_wait: the seconds to wait for that backup; 0 for the label or the default.
+        backup_wait: the seconds to wait for that backup; 0 for the label, or no limit.
         timeout: seconds that a service may go without progress; 0 for the default.
         origin: the project's location, to distinguish it from another with the same name.
         moved_from: the apps with the same Compose files, whose folders the client lacks.

@@ -2,6 +2,7 @@
 
 import asyncio
 import re
+from contextlib import suppress
 from datetime import timedelta
 
 import pytest
@@ -9,10 +10,14 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.history import history
 from manager.apps.commands.editor import Editor
+from manager.apps.rollout.reporting.data_results import data_lines
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.storage.repository_retention import expired
 from shoal.model.api.apps.deploys import DeployRequest
+from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.backup_or_restore import BackupRule
+from shoal.model.errors import FailedPrecondition
+from shoal.model.rollouts import AppRollout
 from shoal.model.volumes.retention import Retention
 from tests.polling import until
 from tests.unit.manager.backup.backed_up_apps import HOUR
@@ -49,27 +54,29 @@ async def test_flag_rollback_and_unchanged_images_take_no_backup(shop):
 
 
 @with_shop
-async def test_failed_backup_stops_update_but_only_warns_deploy(shop):
+async def test_failed_backup_stops_deploy_and_names_the_flag(shop):
     shop.apps.disks.failing.add("shop_files")
-    verdict = await shop.update()
+    verdict = await shop.cluster.deploy(release("web:2"))
     assert not verdict.succeeded
     assert "its backup failed: volume shop_files: input/output error" in verdict.summary
+    assert "--no-backup" in verdict.summary
     assert (shop.state, shop.backups) == (("web:1", "rows"), [])
 
-    assert (await shop.cluster.deploy(release("web:2"))).succeeded
-    assert "warning: the deploy went on without a backup" in shop.cluster.notices
-    assert not shop.backups
+    assert (await shop.cluster.deploy(release("web:2"), no_backup=True)).succeeded
+    assert (await shop.cluster.rollback()).succeeded
+    assert shop.cluster.images()["web"] == "web:1"
 
 
 @with_shop
-async def test_slow_backup_holds_up_update_but_not_deploy(shop):
-    shop.apps.disks.seconds = 200
-    assert (await shop.cluster.deploy(release("web:2"))).succeeded
-    assert "more than 60 s" in shop.cluster.notices
-    assert (shop.apps.disks.running, set(shop.apps.states().values())) == ([], {"ok"})
-    assert (await shop.update("web:3")).succeeded
+async def test_deploy_waits_for_slow_backup_and_names_the_flag_at_once(shop):
+    shop.apps.disks.seconds = HOUR
+    deploy = shop.cluster.start(shop.cluster.deploy(release("web:2")))
+    await asyncio.sleep(3)
+    (line,) = data_lines(shop.memory, shop.memory.keyed(AppRollout, "shop"))
+    assert "--no-backup" in line.detail
+    assert (await deploy).succeeded
     (backup,) = shop.backups
-    assert (backup.of, contents(shop, backup)) == (2, ["migrated", "photos"])
+    assert (backup.of, contents(shop, backup)) == (1, ["rows", "photos"])
 
 
 @with_shop
@@ -88,8 +95,9 @@ async def test_deploy_cancels_slow_backup_of_update_that_it_overtook(shop):
     shop.apps.disks.seconds = HOUR
     waiting = shop.cluster.start(shop.update("web:3"))
     await asyncio.sleep(5)
-    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert not (await shop.cluster.deploy(release("web:2"), backup_wait=60)).succeeded
     await waiting
+    await asyncio.sleep(1)
     assert not shop.apps.disks.running
 
 
@@ -99,7 +107,7 @@ async def test_deploy_does_not_restart_running_scheduled_backup(shop):
     shop.apps.write(shop_db="more rows")
     shop.apps.disks.seconds = 120
     await until(lambda: shop.apps.disks.running, bool, seconds=None, pause=5)
-    assert (await shop.cluster.deploy(release("web:2"))).succeeded
+    assert not (await shop.cluster.deploy(release("web:2"), backup_wait=60)).succeeded
     await asyncio.sleep(60)
     assert shop.apps.storage.repositories["shop_db"].contents[-1] == "more rows"
 
@@ -156,7 +164,7 @@ async def test_dry_run_announces_backup_unless_deploy_builds_the_image(shop):
 
     await shop.update("web:1", worker={"image": "web:1"})
     project = release("web:2", worker={"image": "web:2"})
-    assert "backed up first, for up to 60 s" in await notices(project)
+    assert "backed up first; --no-backup skips that" in await notices(project)
     project["services"]["web"]["build"] = {"context": "."}
     assert "backed up first" not in await notices(project, unbuilt=("web",))
 
@@ -201,9 +209,9 @@ async def test_flag_and_label_set_the_wait_and_the_flag_wins(shop):
     shop.apps.disks.seconds = 100
     assert (await shop.cluster.deploy(release("web:2"), backup_wait=300)).succeeded
     assert (await shop.cluster.deploy(waiting("web:3", "5m"))).succeeded
-    assert (len(shop.backups), "without a backup" in shop.cluster.notices) == (2, False)
-    assert (await shop.cluster.deploy(waiting("web:4", "5m"), backup_wait=20)).succeeded
-    assert "it took more than 20 s" in shop.cluster.notices
+    verdict = await shop.cluster.deploy(waiting("web:4", "5m"), backup_wait=20)
+    assert "it took more than 20 s" in verdict.summary
+    assert (len(shop.backups), shop.cluster.images()["web"]) == (2, "web:3")
 
 
 @with_shop
@@ -220,7 +228,7 @@ async def test_label_ends_the_wait_of_an_update_which_then_changes_nothing(shop)
 async def test_deploy_says_at_once_that_the_last_backup_took_longer(shop):
     shop.apps.disks.seconds = 40
     await shop.apps.back_up()
-    deploy = shop.cluster.start(shop.cluster.deploy(release("web:2")))
+    deploy = shop.cluster.start(shop.cluster.deploy(release("web:2"), backup_wait=60))
     await asyncio.sleep(3)
     assert (
         "last backup of shop took 80 s, but this deploy waits only 60 s" in shop.cluster.notices
@@ -231,8 +239,8 @@ async def test_deploy_says_at_once_that_the_last_backup_took_longer(shop):
 @with_shop
 async def test_deploy_does_not_blame_a_backup_that_no_leader_began(shop):
     shop.apps.leader.cancel()
-    assert (await shop.cluster.deploy(release("web:2"))).succeeded
-    assert "still waiting for the leader to start it" in shop.cluster.notices
+    verdict = await shop.cluster.deploy(release("web:2"), backup_wait=60)
+    assert "still waiting for the leader to start it" in verdict.summary
 
 
 @with_shop
@@ -242,3 +250,24 @@ async def test_awaited_backup_leaves_the_cleanup_to_the_next_scheduled_one(shop)
     before = repository.listings
     assert (await shop.cluster.deploy(release("web:2"))).succeeded
     assert (len(repository.saved), repository.listings) == (2, before)
+
+
+@with_shop
+async def test_rollback_after_deploy_that_its_backup_stopped_changes_nothing(shop):
+    assert (await shop.cluster.deploy(release("web:3"))).succeeded
+    shop.apps.disks.failing.add("shop_files")
+    assert not (await shop.cluster.deploy(release("web:2"))).succeeded
+    with suppress(FailedPrecondition):
+        await shop.cluster.rollback()
+    assert shop.state == ("web:3", "rows")
+
+
+@with_shop
+async def test_scale_during_the_backup_does_not_start_the_new_image(shop):
+    shop.apps.disks.seconds = HOUR
+    deploy = shop.cluster.start(shop.cluster.deploy(release("web:2")))
+    await asyncio.sleep(5)
+    assert (await shop.cluster.scale(ScaleRequest(replicas={"web": 2}))).succeeded
+    assert shop.state == ("web:1", "rows")
+    await deploy
+    assert shop.backups or shop.data == "rows"

@@ -88,7 +88,6 @@ def test_deploy_and_small_backup_pass_long_backups(count):
         await start_long_backups(apps, *"abcde"[:count])
         oldest = apps.disks.running[:2]
         assert (await apps.cluster.deploy(app_with("data", on="w1", image="app:2"))).succeeded
-        assert "without a backup" not in apps.cluster.notices
         saved = apps.storage.repositories["shop_data"].saved
         assert len(saved) == 2
         await apps.call(apps.handlers.back_up, BackupRequest())
@@ -133,17 +132,18 @@ async def test_backup_for_an_earlier_deploy_does_not_count_as_begun(apps):
     await apps.schedule(cron="* * * * *")
     apps.disks.seconds = HOUR
     for image in ("app:2", "app:3"):
-        await apps.cluster.deploy(app_with("data", image=image))
-    assert "still waiting for an earlier backup" in apps.cluster.notices
+        verdict = await apps.cluster.deploy(app_with("data", image=image), backup_wait=60)
+    assert "still waiting for an earlier backup" in verdict.summary
 
 
 @simulated
 async def test_deploy_names_what_its_backup_has_waited_for(apps):
     await start_long_backups(apps, "a")
-    await apps.cluster.deploy(app_with("a", on="w1", image="app:2"), "album")
+    project = app_with("a", on="w1", image="app:2")
+    verdict = await apps.cluster.deploy(project, "album", backup_wait=60)
     said = "after 60 s, it was still waiting for an earlier backup of volume album_a"
-    assert said in apps.cluster.notices
-    assert "took more than" not in apps.cluster.notices
+    assert said in verdict.summary
+    assert "took more than" not in verdict.summary
 
 
 @simulated
