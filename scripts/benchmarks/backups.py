@@ -72,7 +72,9 @@ class _Bench:
 
     def schedule(self) -> None:
         """Set the schedule; forget the 64 MB that the key of the cluster's own backup takes."""
-        self.shoal("backup", "schedule", "@yearly", "--to", str(self._work / "backups"))
+        self.shoal(
+            "backup", "schedule", "@yearly", "--to", str(self._work / "backups"), "--no-volumes"
+        )
         for program in ("agent", "manager"):
             Path(f"/proc/{self._pid(program)}/clear_refs").write_text("5")
 

@@ -66,6 +66,7 @@ class _Bench:
             f"--mount=type=volume,source={kind}_data,target=/var/lib/postgresql/data,{labels}",
             f"--mount=type=bind,source={client},target={_CLIENT[1]},readonly",
             f"--mount=type=bind,source={self.work / kind},target=/commits",
+            "--label=shoal.backup.exclude=/commits",
             *(
                 debian_image.NAME,
                 "sh",
@@ -162,7 +163,9 @@ def _pauses(bench: _Bench, _rounds: int) -> Figures:
     with bench.longest_pause(figures, "agent_restart_pause_s"):
         for node in (other, primary):
             _restart_agent(cluster, node)
-    bench.shoal("backup", "schedule", "@yearly", "--to", str(bench.work / "backups"))
+    bench.shoal(
+        "backup", "schedule", "@yearly", "--to", str(bench.work / "backups"), "--no-volumes"
+    )
     bench.shoal("backup", "schedule", "--volumes", "replicated")
     with bench.longest_pause(figures, "backup_pause_s"):
         bench.shoal("app", "backup", "replicated")

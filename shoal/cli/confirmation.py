@@ -50,14 +50,6 @@ async def confirm(
         raise FailedPrecondition("cancelled")
 
 
-async def is_wanted(lines: Sequence[str], question: str) -> bool:
-    """Show the lines and prompt on the terminal. An empty answer means yes."""
-    answer = None
-    while answer not in ("", "y", "yes", "n", "no"):
-        answer = (await ask(lines, f"{question} [Y/n] ")).lower()
-    return answer not in ("n", "no")
-
-
 async def confirm_plan(lines: Sequence[str], question: str, *, is_confirmed: bool) -> None:
     """Show a plan and ask. Without a terminal, raise unless `is_confirmed`."""
     if has_terminal() and not is_confirmed:

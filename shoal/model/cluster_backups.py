@@ -63,6 +63,7 @@ class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
         sealed: its `Credentials`, encrypted with the data key.
         due_at: when the next backup is due; it advances only after a successful one.
         error: why the last attempt has failed.
+        no_volumes: if it has no `VolumeSchedule`, that is an admin's choice.
     """
 
     table = "backup-schedule"
@@ -70,6 +71,7 @@ class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
     sealed: bytes
     due_at: datetime
     error: str = ""
+    no_volumes: bool = False
 
 
 class LastBackup(KeyedObject, frozen=True, kw_only=True, gc=False):

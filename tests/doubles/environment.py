@@ -141,6 +141,10 @@ class RecordedBackups:
         self._outside.backups.append(self._manager)
         return f"{schedule.spec.destination.location}/{len(self._outside.backups)}"
 
+    async def probe(self, _: object) -> None:
+        if self._outside.storage_error is not None:
+            raise self._outside.storage_error
+
     async def mark(self, _: object) -> dict:
         return {}
 

@@ -89,9 +89,10 @@ def test_data_that_was_written_with_the_marker_keeps_it(hosts: Cluster, tmp_path
     run, archive = partial(shoal, hosts, "m1"), str(tmp_path / "archive")
     (path := tmp_path / "on-host").mkdir()
     workers = {"deploy": {"placement": {"constraints": ["node.role==worker"]}}}
+    unsaved = {"deploy": {"labels": {"shoal.backup.exclude": "/data"}}}
     services = {
         "db": SLEEPER | workers | {"volumes": ["rows:/data"]},
-        "files": SLEEPER | {"volumes": [f"{path}:/data"]},
+        "files": SLEEPER | unsaved | {"volumes": [f"{path}:/data"]},
     }
     file = tmp_path / "compose.yaml"
     file.write_text(json.dumps({"services": services, "volumes": {"rows": {}}}))

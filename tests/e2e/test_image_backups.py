@@ -45,7 +45,9 @@ def test_restore_fetches_built_image_and_project_files(hosts: Cluster, tmp_path:
     shutil.copy(tool("busybox"), project)
     hosts.docker("m1", "swarm", "init", "--advertise-addr", hosts.hosts["m1"]["address"])
     shoal(hosts, "m1", "deploy", "-f", str(project / "compose.yaml"))
-    said = shoal(hosts, "m1", "backup", "schedule", "@yearly", "--to", str(place))
+    said = shoal(
+        hosts, "m1", "backup", "schedule", "@yearly", "--to", str(place), "--no-volumes"
+    )
     assert "Images:   2 stored" in said
 
     hosts.sandbox("kill", "m1")

@@ -100,7 +100,7 @@ def stalled_share(now: Round) -> Iterator[None]:
     def until_done(*words: str) -> None:
         eventually(lambda: hosts.run_shoal(asked, *words), lambda done: not done.returncode)
 
-    until_done("backup", "schedule", "@yearly", "--to", str(hosts.share.path))
+    until_done("backup", "schedule", "@yearly", "--to", str(hosts.share.path), "--no-volumes")
     symptom = reported_by(asked, "share/")._replace(hosts=MANAGERS)
     now.describe("the directory of the backups stalls", symptom)
     hosts.share.stall()

@@ -121,6 +121,7 @@ class AppsAndSettings:
         self._check_users()
         self._shoal("alerts", "test")
         assert self._webhook.requests[-1].headers["Authorization"] == "Bearer t0k"
+        self._shoal("backup", "schedule", "--volumes", "blog")  # leaves out shop on purpose
         scheduled = self._cluster_backups()
         self._shoal("backup", "verify", str(min(scheduled)))
         self._shoal("backup", "now")

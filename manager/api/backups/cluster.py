@@ -77,6 +77,7 @@ class BackupHandlers:
         refuse(self._losses_under_old_leader(changes, request, change))
         needs_storage = (
             self._memory.all_keyed(VolumeSchedule)
+            or changes.has_new_access(request)
             or changes.risk_of(request)
             or awaits_take_over(self._memory)
             or changes.pruning_of(request, change).is_possible
@@ -86,6 +87,7 @@ class BackupHandlers:
         async with self._changing:
             refuse_passphrase(changes.risk_of(request), change)
             refuse(await changes.losses_of(request, change))
+            await changes.check_access(request, change)
             await changes.set(request)
         return await self.status(call)
 
@@ -112,6 +114,7 @@ class BackupHandlers:
             if change.dry_run:
                 return self._changed(call, risk, losses=losses)
             refuse(losses)
+            await changes.check_access(request, change)
             await self._store(changes, request, change)
             if change.confirmed and change.credentials.passphrase:
                 notes = await changes.confirm(change.credentials.passphrase)
@@ -129,6 +132,8 @@ class BackupHandlers:
         else:
             is_named = change.destination is not None
             await changes.set(request, retention=retention, accepts_place=is_named)
+        if change.no_volumes:  # a new schedule notes the choice only now
+            await self._write(lambda: deselect_volumes(view, now()))
         if (limit := change.verify_limit) is not None:
             await self._write(lambda: schedule.limit_checks(view, limit, now()))
 
@@ -159,6 +164,7 @@ class BackupHandlers:
             self._backend.clock,
             self._backups.open_volumes,
             self._backups.times_at,
+            self._backups.probe,
         )
 
     async def _relay(self, call: Call, body: Struct | None) -> web.StreamResponse | None:

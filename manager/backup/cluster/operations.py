@@ -104,6 +104,13 @@ class Backups:
         """Return when this cluster's files at a place were written, the oldest first."""
         return await (await self._files()).times_at(source)
 
+    async def probe(self, source: BackupSource) -> None:
+        """Raise unless backups can be written to a place."""
+        await import_in_thread("manager.backup.storage.places")
+        from manager.backup.storage.places import probe
+
+        await probe(source, self._source[-1])
+
     async def verify(self, snapshot: AsyncIterable[bytes], running: View) -> Verification:
         await import_in_thread("manager.backup.cluster.verification")
         from manager.backup.cluster.verification import verify

@@ -52,7 +52,7 @@ def set_schedule(
     retention: Retention | None = None,
     accepts_place: bool = True,
 ) -> Group:
-    """Store a schedule. The first backup is due now, to reveal a bad destination.
+    """Store a schedule. The first backup is due now.
 
     `retention` is that of the volumes, if it changes too. Only a user who has named the
     destination `accepts_place`: otherwise it must still be the one with the earlier backups.
@@ -68,6 +68,7 @@ def set_schedule(
         spec=request.spec,
         sealed=sealed,
         due_at=now,
+        no_volumes=before is not None and before.no_volumes,
     )
     has_moved = before is not None and before.spec.destination != request.spec.destination
     former = retentions.remembering(view) if has_moved else ()

@@ -1,6 +1,6 @@
 """Stores a backup schedule, and keeps the repositories' keys in step with its passphrase."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -36,8 +36,14 @@ class ScheduleChanges:
     """
 
     def __init__(
-        self, operations: Operations, clock: Clock, open_storage: OpenVolumes, times_at: TimesAt
+        self,
+        operations: Operations,
+        clock: Clock,
+        open_storage: OpenVolumes,
+        times_at: TimesAt,
+        probe: Callable[[BackupSource], Awaitable[None]],
     ) -> None:
+        self._probe = probe
         self._times_at = times_at
         self._view = operations.memory
         self._sealer = operations.sealer
@@ -72,6 +78,34 @@ class ScheduleChanges:
             source = replace(source, credentials=credentials)
         losses = Losses(self._view, self._storages, self._times_at)
         return await losses.of(self.pruning_of(request, change), source, self._now())
+
+    def has_new_access(self, request: ScheduleRequest) -> bool:
+        """Whether a request has another place or other S3 keys than the schedule."""
+        present = self._storages.scheduled()
+        if present is None:
+            return True
+        same = replace(request.credentials, passphrase=present.credentials.passphrase)
+        return replace(_source(request), credentials=same) != present
+
+    async def check_access(self, request: ScheduleRequest, change: ScheduleChange) -> None:
+        """Raise if backups would fail with a new place or new keys."""
+        if not self.has_new_access(request):
+            return
+        view, new = self._view, _source(request)
+        has_volumes = schedule.retention_after(view, new.destination, change) is not None
+        try:
+            if take_over.is_read_only(view, new.destination) and not await self._is_unused(new):
+                await self._times_at(new)
+            else:
+                await self._probe(new)
+            if has_volumes and self._moves_to(new):
+                async with self._storages.open(new) as repositories:
+                    await repositories.check_passphrase()
+        except ClusterError as error:
+            raise FailedPrecondition(
+                f"nothing was changed, because backups to {new.destination.location} would"
+                f" fail: {error}"
+            ) from error
 
     def _replaced_by(self, new: BackupSource) -> BackupSource | None:
         """Return the schedule; without one, that which was turned off at the same place."""

@@ -8,7 +8,7 @@ from collections.abc import (
     Callable,
     Sequence,
 )
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 
 from manager.backup.storage.directory_check import check_directory
@@ -16,9 +16,12 @@ from manager.backup.take_over import check_writable
 from manager.state.view import View
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
+from shoal.model.api.volume_backups import BackupSource
 from shoal.model.cluster_backups import Credentials, Destination
+from shoal.model.errors import FailedPrecondition
 
 OpenStorage = Callable[[Destination, Credentials, Clock], AbstractAsyncContextManager[Storage]]
+_PROBE = ".shoal/probe"
 
 
 @asynccontextmanager
@@ -37,6 +40,22 @@ async def open_guarded(
             partial(check_writable, view, destination),
             lambda: check_directory(view, host, destination, storage, clock.now()),
         )
+
+
+async def probe(source: BackupSource, clock: Clock) -> None:
+    """Raise unless a place that no schedule has yet can be written and listed."""
+
+    async def content() -> AsyncIterator[bytes]:
+        yield b"Shoal has tested this destination.\n"
+
+    destination, credentials = source.destination, source.credentials
+    async with open_storage(destination, credentials, clock, in_daemon=True) as storage:
+        await storage.write(_PROBE, content())
+        try:
+            await storage.names(_PROBE)
+        finally:
+            with suppress(FailedPrecondition):  # backups work under an object lock too
+                await storage.delete(_PROBE)
 
 
 class _Guarded:

@@ -247,6 +247,8 @@ def uncovered_data(view: View, services: Sequence[Service]) -> Iterator[Uncovere
         for path, storage in data_mounts(spec).items():
             if _is_excluded(spec, Mount(type="volume", target=path), storage.source):
                 continue
+            if storage.type == "bind" and storage.source.endswith(_SOCKETS):
+                continue
             if storage.type == "bind":
                 reason = "a host path is not a volume: use a volume, or back it up on the host"
             elif storage.source not in local or any(

@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup import retentions
-from manager.backup.volumes.coverage import AppVolume, volumes_of_app
+from manager.backup.volumes.coverage import AppVolume, deployed_apps, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.state.keyed_changes import put
 from manager.state.view import View, is_review_app
@@ -63,6 +63,9 @@ def select_volumes(view: View, change: VolumeChange, now: datetime) -> Group:
         retention=selection.retention,
         round=1 + (before.round if before else max(served, default=0)),
     )
+    if not change.same_apps:
+        others = (app for app in deployed_apps(view) if app not in schedule.apps)
+        schedule = replace(schedule, left_out=tuple(others) if schedule.apps else ())
     is_same = before and (before.apps, before.retention) == (schedule.apps, schedule.retention)
     changed = () if is_same else protection_changed(view, now)
     return Group((put(view, schedule), *changed), "volumes scheduled")
@@ -94,8 +97,13 @@ def protection_changed(view: View, now: datetime) -> tuple[Change, ...]:
 
 def deselect_volumes(view: View, now: datetime) -> Group:
     changes = deselecting(view)
-    also = (*retentions.remembering(view), *protection_changed(view, now)) if changes else ()
-    return Group((*changes, *also), "volumes left out")
+    also = retentions.remembering(view) if changes else ()
+    noted = (
+        Update(replace(schedule, no_volumes=True, due_at=min(schedule.due_at, now), error=""))
+        for schedule in view.all_keyed(BackupSchedule)
+        if changes or not schedule.no_volumes
+    )
+    return Group((*changes, *also, *noted), "volumes left out")
 
 
 def deselecting(view: View) -> tuple[Change, ...]:

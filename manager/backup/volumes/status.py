@@ -15,6 +15,7 @@ from manager.backup.volumes.coverage import (
     uncovered_data,
     volumes_of_app,
 )
+from manager.backup.volumes.gaps import gaps
 from manager.backup.volumes.restore_test_state import (
     distrust,
     doubt_of,
@@ -292,6 +293,7 @@ def backup_status(view: View, now: datetime, app: str = "") -> VolumeBackupStatu
         volumes=tuple(volume_status(view, volume, now) for volume in volumes),
         uncovered=tuple(uncovered_data(view, services)),
     )
+    status = replace(status, gaps=tuple(gaps(view, status)))
     if (schedule := schedule_of(view)) is None or (app and not schedule.covers(app)):
         return status
     apps = (app,) if app and schedule.volumes.apps else schedule.volumes.apps

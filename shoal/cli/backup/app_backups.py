@@ -13,6 +13,7 @@ from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup import files
 from shoal.cli.backup.volume_status import (
     check_definitions,
+    check_gaps,
     check_volumes,
     failing,
     print_uncovered,
@@ -123,6 +124,8 @@ async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
     print_uncovered(status)
     check_volumes(filter(is_named, status.volumes))
     check_definitions(status)
+    if not arguments.volumes:
+        check_gaps(status)
     if status.definitions and not status.volumes:
         print(f"Backed up the definition of {app}, which has no volumes.")
     return 0

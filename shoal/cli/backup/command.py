@@ -14,6 +14,7 @@ from shoal.cli.backup.restore import describe
 from shoal.cli.backup.volume_status import (
     STATUS_COMMAND,
     check_definitions,
+    check_gaps,
     check_volumes,
     failing,
     print_status,
@@ -42,7 +43,7 @@ _COMMANDS = {
     "verify": "restore a backup into a temporary store and compare it",
     "schedule": "schedule regular backups on the leader, and take the first one now",
     "now": "run the scheduled backup now",
-    "status": "show the last backup of the cluster and of each volume; fails if overdue",
+    "status": "show the last backup of the cluster and of each volume; fails on any gap",
     "off": "remove the schedule; existing backups are kept",
 }
 
@@ -167,12 +168,10 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
-    await volume_schedule.offer(client, arguments)
+    await volume_schedule.include_by_default(client, arguments)
     selection = await volume_schedule.selection(client, arguments)
     retention = selection.retention if selection is not None else None
     change = await schedule_change.confirmed_change(client, arguments, retention)
-    if arguments.no_volumes:  # COMPAT(peer 0.7): Its manager ignores `no_volumes`.
-        await volume_schedule.apply(client, None)
     with reminding(schedule_change.CHECKING):
         status = await schedule_change.apply(client, change)
     if selection is not None:
@@ -222,7 +221,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
         return _print(status, volumes)
     print_json(msgspec.to_builtins(status) | {"Volumes": volumes})
     has_failed = status.overdue or status.paused or (status.images and status.images.error)
-    return 1 if has_failed or failing(volumes.volumes) else 0
+    return 1 if has_failed or failing(volumes.volumes) or volumes.gaps else 0
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
@@ -250,4 +249,5 @@ def _print(status: BackupStatus, volumes: VolumeBackupStatus) -> int:
     image_status.check_images(status.images)
     check_volumes(volumes.volumes)
     check_definitions(volumes)
+    check_gaps(volumes, "the schedule is set, but " if status.schedule else "")
     return 0

@@ -20,6 +20,7 @@ from shoal.model.api.routes.shoal_routes import (
     BACKUP_SCHEDULE_CHANGE,
     BACKUP_STATUS,
     BACKUP_UNSCHEDULE,
+    VOLUME_BACKUPS_OFF,
 )
 from shoal.model.api.schedule_changes import (
     ChangedSchedule,
@@ -121,6 +122,9 @@ async def confirmed_change(
         else:
             await ask_for_consent([risk], consent)
             change = replace(change, confirmed=True)
+    # COMPAT(peer 0.7): Its manager ignores `no_volumes`.
+    if change.no_volumes and planned.losses is None:
+        await client.send("DELETE", VOLUME_BACKUPS_OFF.path())
     # A new destination must not meet the old retention. Else the selection stores the new one.
     return change if destination is not None else replace(change, retention=None)
 

@@ -14,15 +14,16 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import has_terminal, is_wanted
 from shoal.cli.consent import add_consent_arguments
 from shoal.model.api.routes.shoal_routes import (
+    BACKUP_STATUS,
     VOLUME_BACKUPS_OFF,
     VOLUME_BACKUPS_SELECT,
     VOLUME_BACKUPS_STATUS,
 )
 from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
 from shoal.model.api.volume_backups import VolumeBackupStatus
+from shoal.model.cluster_backups import BackupStatus
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.retention import Retention, check_retention
 
@@ -36,11 +37,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         nargs="*",
         action="extend",
         metavar="APP",
-        help="also back up the volumes of these apps, or of all present and future ones;"
-        " without WHEN and --to, change the existing schedule",
+        help="back up the volumes of only these apps, or of all present and future ones, as a"
+        " new schedule does; without WHEN and --to, change the existing schedule",
     )
     either.add_argument(
-        "--no-volumes", action="store_true", help="stop backing up volumes; backups are kept"
+        "--no-volumes", action="store_true", help="back up no volumes; their backups are kept"
     )
     parser.add_argument(
         "--retention",
@@ -82,14 +83,11 @@ def is_asked(arguments: argparse.Namespace) -> bool:
     return arguments.volumes is not None or arguments.no_volumes or bool(arguments.retention)
 
 
-async def offer(client: Client, arguments: argparse.Namespace) -> None:
-    """On a terminal, ask whether to add `--volumes` to a schedule that would have none."""
-    if arguments.to is None or is_asked(arguments) or arguments.yes or not has_terminal():
+async def include_by_default(client: Client, arguments: argparse.Namespace) -> None:
+    """Give a new schedule the volumes of all apps, unless a flag chooses."""
+    if arguments.to is None or arguments.volumes is not None or arguments.no_volumes:
         return
-    if (await cluster_status(client)).selection is not None:
-        return
-    lines = ["Without --volumes, this schedule saves no app's data."]
-    if await is_wanted(lines, "Also back up the volumes of all apps?"):
+    if (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule is None:
         arguments.volumes = []
 
 
@@ -111,7 +109,7 @@ async def selection(client: Client, arguments: argparse.Namespace) -> VolumeChan
     counts |= arguments.retention or {}
     retention = RetentionChange(**counts)
     check_retention(retention.applied_to(Retention()))
-    return VolumeChange(apps=apps, retention=retention)
+    return VolumeChange(apps=apps, same_apps=arguments.volumes is None, retention=retention)
 
 
 def _apps(words: list[str]) -> tuple[str, ...]:

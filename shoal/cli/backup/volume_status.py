@@ -165,6 +165,13 @@ def check_definitions(status: VolumeBackupStatus) -> None:
         raise FailedPrecondition("\n".join(map(printable, lines)))
 
 
+def check_gaps(status: VolumeBackupStatus, preface: str = "") -> None:
+    """Raise if an app has data that is neither saved nor left out by its owner."""
+    if status.gaps:
+        sys.stdout.flush()
+        raise FailedPrecondition(preface + "\n".join(map(printable, status.gaps)))
+
+
 def check_volumes(volumes: Iterable[VolumeBackup]) -> None:
     """Raise with the reason for each scheduled volume that has no good backup."""
     bad = failing(volumes)

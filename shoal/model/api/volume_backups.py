@@ -154,6 +154,7 @@ class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
     """The volumes and their last backups at the manager's time `now`.
 
     `selection` is None if the schedule has no volumes; for one app, if it does not cover it.
+    `gaps` describes the data of apps that is neither saved nor left out by its owner.
     """
 
     now: datetime
@@ -161,6 +162,7 @@ class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
     selection: VolumeSelection | None = None
     volumes: tuple[VolumeBackup, ...] = ()
     uncovered: tuple[UncoveredData, ...] = ()
+    gaps: tuple[str, ...] = ()
     definitions: tuple[DefinitionStatus, ...] = ()
     verification: VerificationRound | None = None
 

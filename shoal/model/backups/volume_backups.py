@@ -20,12 +20,14 @@ class VolumeSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         apps: the covered apps; all if it is empty.
+        left_out: the other apps that existed when an admin named the `apps`.
         round: counts the requests to back up all volumes; the last was made at `updated_at`.
         mark: the ID of the destination of the schedule that was created at `marked_schedule`.
     """
 
     table = "volume-backup-schedule"
     apps: tuple[str, ...] = ()
+    left_out: tuple[str, ...] = ()
     retention: Retention = Retention()
     round: int = 0
     mark: str = ""

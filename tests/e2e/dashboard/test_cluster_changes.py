@@ -58,7 +58,7 @@ def test_failed_backup_is_retried(
     monkeypatch.setenv("SHOAL_BACKUP_PASSPHRASE", "correct horse battery")
     place = tmp_path / "backups"
     place.mkdir()
-    shoal(cluster, "backup", "schedule", "@yearly", f"--to={place}")
+    shoal(cluster, "backup", "schedule", "@yearly", f"--to={place}", "--no-volumes")
     earlier = set(eventually(lambda: list(place.glob("*.backup")), bool))
     unmounted = place.rename(tmp_path / "unmounted")
     place.touch()

@@ -7,6 +7,7 @@ from shoal.model.changes import Create, Group, Update
 from shoal.model.cluster_backups import SCHEDULED
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import project
+from tests.unit.manager.apps.plan.test_consent import at_risk
 from tests.unit.manager.automation.git.git_cluster import GitCluster, with_git
 
 
@@ -26,14 +27,18 @@ async def fail_backup(cluster: GitCluster) -> None:
     await cluster.manager.operations.writer.write(lambda: (failed, None))
 
 
+@at_risk("other-project")
 @with_git
 async def test_commit_waits_after_failed_backup_and_keeps_earlier_consent(cluster: GitCluster):
+    cluster.manager.agents.list_no_volumes()
     await cluster.shop.deploy(release("v1"), origin=ProjectOrigin(directory="/other"))
     schedule = Group((Create(VolumeSchedule(id=VolumeSchedule.id_for(SCHEDULED))),))
     await cluster.manager.operations.writer.write(lambda: (schedule, None))
     cluster.git.push({"Document": release("v2"), "Origin": {"Directory": "/shop"}}.copy)
     await cluster.add()
-    (other_project,) = (await cluster.result()).risks
+    head = await cluster.result()
+    assert head.state == "unconfirmed", head.message
+    (other_project,) = head.risks
 
     for confirmed in ([other_project.confirmation], []):
         await cluster.sync(Confirmed=confirmed)

@@ -97,6 +97,7 @@ export interface VolumeBackupStatus {
   Selection: VolumeSelection | null;
   Volumes: VolumeBackup[];
   Uncovered: UncoveredData[];
+  Gaps: string[];
   Definitions: DefinitionStatus[];
   Verification: VerificationRound | null;
 }

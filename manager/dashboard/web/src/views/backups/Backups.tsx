@@ -110,6 +110,7 @@ function scheduleChangeOf(fields: FormData): Partial<ScheduleChange> {
     Destination: Object.keys(place).length ? Destination : undefined,
     Credentials,
     Retention: fields.has("Volumes") ? {} : undefined,
+    NoVolumes: !spec && !fields.has("Volumes") ? true : undefined,
   };
 }
 
