@@ -52,6 +52,12 @@ def paused_place(view: View) -> Destination | None:
     return place if place is not None and is_read_only(view, place) else None
 
 
+def unpruned_since(view: View) -> datetime | None:
+    """Return since when a restored cluster deletes no backups; None if it does."""
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
+    return schedule.restored_at if schedule is not None else None
+
+
 def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     """Name what is paused in a cluster that awaits the take-over."""
     place, work = paused_place(view), list[str]()
@@ -66,7 +72,9 @@ def paused_work(view: View, *, names_place: bool = True) -> list[str]:
 
 def take_over_status(view: View, warnings: Sequence[str] = ()) -> TakeOverStatus:
     if (pending := view.keyed(PendingTakeOver, PENDING)) is None:
-        return TakeOverStatus()
+        if unpruned_since(view) is None:
+            return TakeOverStatus()
+        return TakeOverStatus(is_pending=True, paused=("the deletion of expired backups",))
     return TakeOverStatus(
         is_pending=True,
         backup_taken_at=pending.backup_taken_at,

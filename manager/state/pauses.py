@@ -16,8 +16,9 @@ from manager.state.view import View, awaits_take_over, is_review_app
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.apps.image_checks import DailyImageCheck
 from shoal.model.apps.spec_journal import journal_app
-from shoal.model.backups.take_over import UNTIL_TAKE_OVER
+from shoal.model.backups.take_over import TAKE_OVER_COMMAND, UNTIL_TAKE_OVER
 from shoal.model.changes import Change, Delete, Update
+from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.defaults import is_periodic
 from shoal.model.git.reviews import LIFETIME, ReviewApp
 from shoal.model.git.sources import GitSource
@@ -138,6 +139,7 @@ def pause(view: View, now: datetime) -> Iterator[Change]:
     for review in REVIEW_EXPIRY.subjects(view):  # a later deploy may have extended it
         yield Update(replace(review, expires=now + LIFETIME))
     yield from map(Delete, view.all_keyed(DnsAddresses))
+    yield from (Update(replace(s, restored_at=now)) for s in view.all_keyed(BackupSchedule))
 
 
 def notes(view: View) -> dict[str, Iterable[str]]:
@@ -145,4 +147,8 @@ def notes(view: View) -> dict[str, Iterable[str]]:
     return {
         row.note: [row.name(record) for record in row.subjects(view) if record.is_restored]
         for row in RESTORABLE
+    } | {
+        f"keeps expired backups until `{TAKE_OVER_COMMAND}` in case the old cluster runs": [
+            s.spec.destination.location for s in view.all_keyed(BackupSchedule) if s.restored_at
+        ]
     }

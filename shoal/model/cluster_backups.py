@@ -64,6 +64,8 @@ class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
         due_at: when the next backup is due; it advances only after a successful one.
         error: why the last attempt has failed.
         no_volumes: if it has no `VolumeSchedule`, that is an admin's choice.
+        restored_at: since this `shoal restore`, nothing is deleted at its destination, which
+            the old cluster may still use. A take-over ends that.
     """
 
     table = "backup-schedule"
@@ -72,6 +74,7 @@ class BackupSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
     due_at: datetime
     error: str = ""
     no_volumes: bool = False
+    restored_at: datetime | None = None
 
 
 class LastBackup(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -44,7 +44,9 @@ def test_files_after_failed_dump_and_last_good_dump_both_restore(
     said = app.back_up(status=1)
     assert re.search("files .* failed .* dump of service db failed.* after a power cut", said)
     assert "(files, may be damaged)" in app.shoal("app", "backups", app.name)
-    plan = " ".join(app.restore().split())
+    restore = ("app", "restore", app.name, "--yes", "--no-backup")
+    _, doubted = re.findall(r"use --backup ([\d-]+)", app.shoal(*restore, status=1))
+    plan = " ".join(app.shoal(*restore, "--backup", doubted).split())
 
     first, second = map(int, app.ask(engine.counters))
     assert before <= first == second

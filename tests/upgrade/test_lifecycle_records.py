@@ -133,7 +133,10 @@ def test_doubted_backup_keeps_its_mark(cluster: Cluster, user: User, tmp_path: P
     upgrade_directly(cluster)
     assert marks() == [newest, *earlier]
     user.exec("shop_db", "rm", "/data/row")
-    said = user.shoal("app", "restore", "shop", "--yes", "--no-backup")
+    restore = ("app", "restore", "shop", "--yes", "--no-backup")
+    user.shoal(*restore, status=1)
+    doubted = user.shoal("app", "backups", "shop").splitlines()[1].split()[0]
+    said = user.shoal(*restore, "--backup", doubted)
     assert "Its last good backup is of" in " ".join(said.split())
     assert user.exec("shop_db", "cat", "/data/row") == "doubted"
     check_no_daemon_failed(cluster)

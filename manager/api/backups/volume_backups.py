@@ -15,6 +15,7 @@ from manager.backup.definitions.status import definition_statuses, requesting
 from manager.backup.settings.pruning import Losses, pruning_of
 from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore import restore_plan, restore_requests, rights
+from manager.backup.volume_restore.cautions import with_failed_tests
 from manager.backup.volume_restore.clients import plan_clients
 from manager.backup.volume_restore.room import RestoreRoom
 from manager.backup.volume_restore.room_advice import way_to_room, way_with_files
@@ -149,6 +150,8 @@ class VolumeBackupHandlers:
         if (relayed := await self._relay(call, request)) is not None:
             return relayed
         planned = await self._plan(app, request)
+        if planned.refusal:
+            raise FailedPrecondition(planned.refusal)
         start = restore_requests.start_restore
         return call.json(
             await self._operations.writer.write(
@@ -175,6 +178,8 @@ class VolumeBackupHandlers:
 
     async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
         saved = await self._storages.saved(request.from_app or app, request.source)
+        if request.source is None:
+            saved = with_failed_tests(self._memory, request.from_app or app, saved)
         planned = restore_plan.plan_restore(self._memory, app, request, saved)
         nodes = NodeVolumes(self._backend.agents)
         await rights.check_caller(self._memory, planned.volumes, nodes, self._operations.checks)

@@ -67,6 +67,8 @@ class BackupFiles:
         async with self._open(destination, credentials, self._clock) as storage:
 
             async def prune(kept: int) -> None:
+                if schedule.restored_at is not None:
+                    return  # the old cluster may still write here
                 earlier = [n for n in map(self._name, await self._times(storage)) if n < name]
                 for old in sorted(earlier, reverse=True)[kept:]:
                     is_own = restored_at is None or old >= self._name(restored_at)

@@ -20,7 +20,7 @@ from manager.backup.images.to_node import load_images
 from manager.backup.storage.image_repository import names_in, sources_of
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore import restore_plan, restore_requests
-from manager.backup.volume_restore.cautions import about_doubts
+from manager.backup.volume_restore.cautions import about_doubts, unconfirmed_doubt
 from manager.backup.volume_restore.restore_plan import Restoration
 from manager.backup.volume_restore.room import RestoreRoom
 from manager.backup.volume_restore.room_advice import way_to_room
@@ -177,6 +177,7 @@ class DefinitionRestore:
             volumes=volumes.volumes,
             effects=(*map(_sentence, before), *volumes.effects, *map(_sentence, after)),
             risks=deploy.risks,
+            refusal=unconfirmed_doubt(self._of_volumes, restoration.volumes, history),
         )
         return _Planned(plan, restoration)
 

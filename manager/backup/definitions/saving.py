@@ -31,6 +31,7 @@ from manager.backup.images.status import images_of, verification_of
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.storage.repositories import Repositories
+from manager.backup.take_over import unpruned_since
 from manager.backup.volumes.job_tools import failure_text
 from manager.backup.volumes.status import Schedule, schedule_of
 from manager.backup.volumes.storages import read_saved
@@ -172,6 +173,8 @@ class DefinitionBackups:
 
     async def _thin(self, schedule: Schedule, apps: Sequence[str]) -> None:
         """Delete the definitions that no backup of a volume belongs to, once a day."""
+        if unpruned_since(self._view):
+            return
         now, covered = self._tools.clock.now(), covered_apps(self._view)
         records = [record_of(self._view, app) for app in apps if app in covered]
         due = [

@@ -21,6 +21,7 @@ from manager.backup.images.status import (
 from manager.backup.images.tools import ImageTools
 from manager.backup.images.verification import ImageVerifier
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
+from manager.backup.take_over import unpruned_since
 from manager.state.keyed_changes import put
 from shoal.common.backup.restic import Snapshot, is_installed
 from shoal.model.backups.image_backups import ImageBackup
@@ -75,6 +76,8 @@ class ImageBackups:
     async def clean_up(self) -> None:
         """Verify the repository, and then delete the images that no kept backup needs."""
         if not await self._verifier.verify():  # an old image may be the only intact one
+            return
+        if unpruned_since(self._memory):
             return
         source = self._tools.storages.scheduled()
         if source is None or self._memory.keyed(ImageBackup, SCHEDULED) is None:

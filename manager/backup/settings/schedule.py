@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.backup import retentions
 from manager.backup.cluster.requested_files import requesting
+from manager.backup.storage_names import storage_name
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, protection_changed, requesting_all
 from manager.orchestration.services.cron_jobs import why_no_schedule
@@ -70,6 +71,10 @@ def set_schedule(
         due_at=now,
         no_volumes=before is not None and before.no_volumes,
     )
+    if before and storage_name(before.spec.destination) == storage_name(
+        request.spec.destination
+    ):
+        schedule = replace(schedule, restored_at=before.restored_at)
     has_moved = before is not None and before.spec.destination != request.spec.destination
     former = retentions.remembering(view) if has_moved else ()
     requests = requesting_all(view, now, retention)
@@ -185,16 +190,21 @@ def run_now(view: View, now: datetime) -> Group:
 
 def taking_over(view: View, now: datetime) -> Group:
     """End the pause of a cluster from a backup. Paused backups are due now, and not overdue."""
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
+    pruning: list[Change] = []
+    if schedule is not None and schedule.restored_at is not None:
+        pruning.append(Update(schedule := replace(schedule, restored_at=None)))
     if (pending := view.keyed(PendingTakeOver, PENDING)) is None:
-        return Group((), "taken over")
+        return Group(tuple(pruning), "taken over")
     changes = [
         Delete(pending),
         put(view, TakenOver(id=TakenOver.id_for(SCHEDULED), created_at=now)),
     ]
-    schedule = view.keyed(BackupSchedule, SCHEDULED)
     if schedule is not None and paused_place(view) is not None:
         changes.append(Update(replace(schedule, due_at=now, updated_at=now, error="")))
         changes += requesting_all(view, now)
+    else:
+        changes += pruning
     return Group(tuple(changes), "taken over")
 
 

@@ -5,7 +5,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 
+from msgspec.structs import replace
+
 from manager.backup.volumes.catalog import Saved, app_backups, last_good
+from manager.backup.volumes.coverage import volumes_of_app
+from manager.backup.volumes.restore_test_state import failed_test, results_of
+from manager.backup.volumes.status import last_backup
 from manager.backup.volumes.volume_users import services_using
 from manager.state.member_groups import group_of
 from manager.state.view import View
@@ -62,6 +67,40 @@ def about_doubts(
             f"the backup of volume {entry.repository} of {utc_text(entry.taken_at)} may be"
             f" damaged: {entry.doubt.rstrip('.')}. {other}"
         )
+
+
+def unconfirmed_doubt(
+    request: RestoreRequest, volumes: Sequence[RestoredVolume], saved: Sequence[Saved]
+) -> str:
+    """Return the refusal of a doubted backup that was chosen only by its time; or ""."""
+    chosen = () if request.backup or request.snapshots else {v.snapshot for v in volumes}
+    for entry in (entry for entry in saved if entry.doubt and entry.snapshot in chosen):
+        if (good := last_good(entry, saved)) is not None:
+            return (
+                f"nothing was changed, because backup {entry.run} of volume {entry.repository}"
+                f" may be damaged. To restore the last good one, of {utc_text(good.taken_at)},"
+                f" use --backup {good.run}. To restore this one, use --backup {entry.run}"
+            )
+    return ""
+
+
+def with_failed_tests(view: View, app: str, saved: Sequence[Saved]) -> list[Saved]:
+    """Doubt the backup that has failed its restore test, and those since, until one passes."""
+    failures = {}
+    for volume in volumes_of_app(view, app):
+        last = last_backup(view, volume)
+        record = results_of(view, volume, last) if last else None
+        if last and record and failed_test(view, volume, last):
+            since = (record.backup_at or last.at).replace(microsecond=0)
+            failures[volume.name, volume.copy] = since, record.failure
+
+    def doubted(entry: Saved) -> Saved:
+        found = failures.get((entry.repository, entry.copy))
+        if found is None or entry.doubt or entry.taken_at < found[0]:
+            return entry
+        return replace(entry, doubt=f"the last restore test has failed: {found[1]}")
+
+    return list(map(doubted, saved))
 
 
 def _command(

@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.apps.services.service_risks import stop_risks
-from manager.backup.volume_restore.cautions import about_doubts, cautions
+from manager.backup.volume_restore.cautions import about_doubts, cautions, unconfirmed_doubt
 from manager.backup.volume_restore.clients import Clients
 from manager.backup.volume_restore.room_advice import DELETION_EFFECT
 from manager.backup.volume_restore.start_obstacles import missing_images
@@ -42,7 +42,7 @@ class Restoration(Struct, frozen=True):
     """The volumes of a restore, and sentences about what it leaves out or may not fit.
 
     `clients` is None if the restore is part of a command that deploys the app. `room`
-    compares the sizes with each node's disk.
+    compares the sizes with each node's disk. `refusal` is as in `RestorePlan`.
     """
 
     volumes: tuple[RestoredVolume, ...]
@@ -50,6 +50,7 @@ class Restoration(Struct, frozen=True):
     cautions: tuple[str, ...] = ()
     clients: Clients | None = None
     room: tuple[str, ...] = ()
+    refusal: str = ""
 
 
 def check_request(request: RestoreRequest) -> None:
@@ -103,7 +104,12 @@ def plan_restore(
         )
     volumes = tuple(placed(view, pairs, request.node))
     doubts = about_doubts(app, request, volumes, saved)
-    return Restoration(volumes, tuple(omissions), (*doubts, *cautions(view, volumes, saved)))
+    return Restoration(
+        volumes,
+        tuple(omissions),
+        (*doubts, *cautions(view, volumes, saved)),
+        refusal=unconfirmed_doubt(request, volumes, saved),
+    )
 
 
 def chosen_snapshots(
@@ -250,6 +256,7 @@ def describe(
             for volume in volumes
         ),
         services=tuple(services),
+        refusal=restoration.refusal,
         effects=tuple(f"{text[0].upper()}{text[1:]}." for text in effects),
     )
 

@@ -14,6 +14,7 @@ from manager.backup.storage.repositories import Repositories
 from manager.backup.storage.repository import Repository
 from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.storage.verification_rounds import bytes_per_check, noting_size
+from manager.backup.take_over import unpruned_since
 from manager.backup.volumes.catalog import (
     last_good_runs,
     newest_backup,
@@ -418,6 +419,8 @@ class BackupJob:
 
     async def _thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
         record, now = self._record, self._now()
+        if unpruned_since(self._tools.memory):
+            return
         is_unverified = record.damage or record.unverified_since
         if is_unverified or self._is_being_tested() or self._has_failed_test():
             self._thinning.require()

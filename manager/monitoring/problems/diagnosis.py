@@ -124,7 +124,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *owners_without_sidecars(view),
         *blocked_cron_jobs(view, facts.now, {t.name for t in troubles if not t.is_failed_run}),
         *cluster.store_problems(view, facts, full),
-        *pending_take_over(view),
+        *pending_take_over(view, facts.now),
         *expiring_user_certificates(view, facts.now),
         *expiring_root(view, facts),
         *_of_backups(view, facts),

@@ -222,7 +222,9 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     hints = [other_way] if not plan.services and await _lacks(client, app, source) else []
     if not plan.services and app != source:
         hints.append(_about_reading(app, source, plan, arguments))
-    if not await is_confirmed(arguments, app, request.at, (*plan.effects, *hints)):
+    if not await is_confirmed(
+        arguments, app, request.at, (*plan.effects, *hints), plan.refusal
+    ):
         return 0
     request = replace(request, snapshots=tuple(volume.snapshot for volume in plan.volumes))
     begun = await client.call("POST", APP_RESTORE.path(app=app), RestoreStatus, body=request)

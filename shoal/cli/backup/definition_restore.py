@@ -45,7 +45,7 @@ class _NoBody(Struct):
 async def restore_with_definition(client: Client, arguments: argparse.Namespace) -> int:
     app, request = await named_app(client, arguments), arguments.request
     plan = await _plan(client, app, request)
-    if not await is_confirmed(arguments, app, request.at, plan.effects):
+    if not await is_confirmed(arguments, app, request.at, plan.effects, plan.refusal):
         return 0
     request = replace(
         request,

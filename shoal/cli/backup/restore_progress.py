@@ -26,13 +26,22 @@ from shoal.model.stored_causes import Why, parse_cause
 
 
 async def is_confirmed(
-    arguments: argparse.Namespace, app: str, at: datetime | None, effects: Sequence[str]
+    arguments: argparse.Namespace,
+    app: str,
+    at: datetime | None,
+    effects: Sequence[str],
+    refusal: str,
 ) -> bool:
-    """Show the plan. Return False for a dry run, and raise unless the user agrees."""
+    """Show the plan. Return False for a dry run, and raise unless the user agrees.
+
+    Every script needs `--yes`, so that does not accept the `refusal` of a damaged backup.
+    """
     lines = [f"Restore of {app}{_up_to(at)}:", *(f"- {text}" for text in effects)]
     await confirm_plan(
         lines, f"Restore {app}?", is_confirmed=arguments.yes or arguments.dry_run
     )
+    if refusal and arguments.yes and not arguments.dry_run:
+        raise FailedPrecondition(refusal)
     return not arguments.dry_run
 
 

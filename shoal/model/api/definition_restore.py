@@ -42,11 +42,15 @@ class DefinitionRestoreRequest(FullJSON, frozen=True, kw_only=True):
 
 
 class DefinitionRestorePlan(FullJSON, frozen=True, kw_only=True):
-    """What the restore would do. `definition` is restic's ID of the app's definition."""
+    """What the restore would do. `definition` is restic's ID of the app's definition.
+
+    `refusal` is as in `RestorePlan`.
+    """
 
     app: str
     cluster: str
     definition: str
+    refusal: str = ""
     volumes: tuple[PlannedVolume, ...] = ()
     effects: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()

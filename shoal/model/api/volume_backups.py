@@ -259,13 +259,18 @@ class PlannedVolume(FullJSON, frozen=True, kw_only=True):
 
 
 class RestorePlan(FullJSON, frozen=True, kw_only=True):
-    """What a restore would do. `effects` says in sentences what stops, is lost and is kept."""
+    """What a restore would do. `effects` says in sentences what stops, is lost and is kept.
+
+    With a `refusal`, a backup may be damaged, and the restore needs a person's consent. A
+    request has that if it names the backup, or the plan's snapshots.
+    """
 
     app: str
     from_app: str
     volumes: tuple[PlannedVolume, ...]
     services: tuple[str, ...] = ()
     effects: tuple[str, ...] = ()
+    refusal: str = ""
 
 
 class RestoreState(StrEnum):

@@ -55,5 +55,6 @@ async def test_commit_waits_after_failed_backup_and_keeps_earlier_consent(cluste
     assert cluster.shop.images() == {"web": "v2"}
 
     cluster.git.push({"Document": release("v3"), "Origin": {"Directory": "/shop"}}.copy)
+    await cluster.sync(Confirmed=[risk.confirmation for risk in (await cluster.result()).risks])
     await fail_backup(cluster)
     assert (await cluster.result()).state == "unconfirmed"

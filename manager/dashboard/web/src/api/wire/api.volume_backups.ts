@@ -22,6 +22,7 @@ export interface RestorePlan {
   Volumes: PlannedVolume[];
   Services: string[];
   Effects: string[];
+  Refusal: string;
 }
 
 export interface PlannedVolume {
