@@ -7,7 +7,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager.backup.volumes.catalog import Saved, app_backups, last_good
+from manager.backup.volumes.catalog import Saved, app_backups, last_good, newest_of_each
 from manager.backup.volumes.coverage import volumes_of_app
 from manager.backup.volumes.restore_test_state import failed_test, results_of
 from manager.backup.volumes.status import last_backup
@@ -93,10 +93,12 @@ def with_failed_tests(view: View, app: str, saved: Sequence[Saved]) -> list[Save
         if last and record and failed_test(view, volume, last):
             since = (record.backup_at or last.at).replace(microsecond=0)
             failures[volume.name, volume.copy] = since, record.failure
+    # The node's clock dates a snapshot, and may be behind the leader's.
+    newest = newest_of_each(entry for entry in saved if not entry.is_replaced_data)
 
     def doubted(entry: Saved) -> Saved:
         found = failures.get((entry.repository, entry.copy))
-        if found is None or entry.doubt or entry.taken_at < found[0]:
+        if found is None or entry.doubt or (entry.taken_at < found[0] and entry not in newest):
             return entry
         return replace(entry, doubt=f"the last restore test has failed: {found[1]}")
 

@@ -10,6 +10,7 @@ from shoal.cli.backup.restore_progress import is_confirmed
 from shoal.model.api.volume_backups import RestoreRequest, RestoreTestRequest
 from shoal.model.errors import FailedPrecondition
 from tests.unit.manager.backup.backed_up_apps import HOUR, app_with, simulated
+from tests.unit.manager.backup.test_restore_tests import FAILED
 
 
 @pytest.mark.parametrize("sign", ["failed dump", "failed test"])
@@ -24,7 +25,7 @@ def test_damaged_backup_is_restored_only_by_its_id(sign):
         apps.disks.dump_error = "denied" if sign == "failed dump" else ""
         await apps.back_up()
         if sign == "failed test":
-            apps.disks.tested = FailedPrecondition("it does not load")
+            apps.disks.tested = FAILED
             await apps.call(apps.handlers.test_restore, RestoreTestRequest())
             await asyncio.sleep(600)
         apps.write(shop_db="present")
