@@ -59,7 +59,7 @@ async def test_restore_takes_newest_backup_and_names_last_good_one_that_retentio
     assert utc_text(plan.volumes[0].taken_at) in caution
     assert f"`shoal app restore --app shop --backup {good.id}`" in caution
 
-    await apps.restore()
+    await apps.restore(snapshots=tuple(volume.snapshot for volume in plan.volumes))
     assert apps.content("shop_db") == "later"
     await apps.restore(backup=good.id)
     assert (apps.content("shop_db"), apps.content("shop_files")) == ("good", "good")

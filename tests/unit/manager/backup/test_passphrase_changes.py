@@ -39,12 +39,13 @@ class Cluster:
     def __init__(self, apps) -> None:
         self.apps, self.handlers = apps, BackupHandlers(apps.manager.backend)
         self.keys, self.can_delete = {"secret"}, True
-        self._passphrase = ""
+        self._passphrase, self._has_repositories = "", True
         apps.manager.env.backups.open_volumes = self._opened
 
     @asynccontextmanager
     async def _opened(self, source, _mark):
         self._passphrase = source.credentials.passphrase
+        self._has_repositories = source.destination.location != "/new"
         yield self
 
     async def add_passphrase(self, old):
@@ -57,7 +58,7 @@ class Cluster:
         self.keys -= {old} - {self._passphrase}
 
     async def check_passphrase(self):
-        assert self._passphrase in self.keys
+        assert self._passphrase in self.keys or not self._has_repositories
 
     async def volumes(self):
         return []
