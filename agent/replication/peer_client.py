@@ -24,7 +24,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
-from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes import copy_routes
 from shoal.model.api.routes.route import Route
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ids import NodeID
@@ -56,25 +56,25 @@ class AgentPeer:
         self._name = f"the agent at {address}"
 
     async def inspect(self, request: Inspect) -> Inspection:
-        return self._decode(await self._call(shoal_routes.COPY_INSPECT, request), Inspection)
+        return self._decode(await self._call(copy_routes.COPY_INSPECT, request), Inspection)
 
     async def serve(self, request: Serve) -> Serving:
-        answer = await self._call_with_mark(shoal_routes.COPY_SERVE, request)
+        answer = await self._call_with_mark(copy_routes.COPY_SERVE, request)
         serving = self._decode(answer, Serving)
         # Behind 1:1 NAT the server listens on another IP address than the one that reaches it.
         return replace(serving, server=replace(serving.server, address=self._address))
 
     async def hashes(self, request: Hashes) -> list[bytes]:
-        return self._decode(await self._call(shoal_routes.COPY_HASHES, request), list[bytes])
+        return self._decode(await self._call(copy_routes.COPY_HASHES, request), list[bytes])
 
     async def reserve(self, request: Reserve) -> None:
-        await self._call(shoal_routes.COPY_RESERVE, request)
+        await self._call(copy_routes.COPY_RESERVE, request)
 
     async def confirm(self, request: Confirm) -> None:
-        await self._call_with_mark(shoal_routes.COPY_CONFIRM, request)
+        await self._call_with_mark(copy_routes.COPY_CONFIRM, request)
 
     async def seal(self, request: Seal) -> None:
-        await self._call(shoal_routes.COPY_SEAL, request)
+        await self._call(copy_routes.COPY_SEAL, request)
 
     async def _call(self, route: Route, request: PeerRequest) -> Any:
         body = msgspec.json.encode(request)

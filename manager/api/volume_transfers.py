@@ -1,6 +1,7 @@
 """Cluster-wide volume routes: locations, archives, holds and copies between nodes."""
 
 from http import HTTPStatus
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -20,6 +21,7 @@ from manager.state.app_operations import check_admitted
 from manager.state.keyed_changes import insert
 from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.reverse_proxy import request_target
 from shoal.common.engine_http.router import handles
@@ -28,6 +30,9 @@ from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, 
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.rollouts import OperationKind
+
+if TYPE_CHECKING:
+    from manager.backup.volume_restore.file_restore import FileRestore
 
 
 class VolumeTransferHandlers:
@@ -82,16 +87,23 @@ class VolumeTransferHandlers:
             reboot = volume_moves.awaited_reboot(self._memory, request)
             return call.json(HoldStatus(id="", stopped=False, waits_for=reboot))
 
+        is_restore = request.stops_jobs and bool(request.target) and not request.source
+        kind = OperationKind.RESTORE if is_restore else OperationKind.MOVE
+        is_real_restore = is_restore and not call.flag("check")
+        restore = await self._file_restore() if is_real_restore else None
+        urls = await restore.urls_at_stake(request) if restore else {}
+
         def decide() -> tuple[Group, HoldStatus]:
             view, now = self._memory, self._backend.clock.now()
             hold = volume_moves.new_hold(view, request, name, now)
             for app in running_jobs.apps_using(view, hold.volumes) if hold.target else ():
-                check_admitted(view, app, OperationKind.MOVE)
+                check_admitted(view, app, kind)
             apps = running_jobs.apps_using(view, hold.volumes) if request.stops_jobs else ()
             jobs = [job for app in apps for job in running_jobs.running_jobs(view, app)]
             ids = self._backend.operations.ids
             stops = (c for job in jobs for c in running_jobs.stopping_run(view, job, now, ids))
-            changes = () if call.flag("check") else (insert(hold), *stops)
+            noted = restore.noting(urls) if restore else ()
+            changes = () if call.flag("check") else (insert(hold), *stops, *noted)
             status = volume_moves.status_of(view, hold)
             times = (stop_time(view, job.spec).total_seconds() for job in jobs)
             users = (t for node in hold.nodes for t in users_of(view, hold.volumes, node))
@@ -136,16 +148,35 @@ class VolumeTransferHandlers:
 
     @handles(shoal_routes.HOLD_FINISH)
     async def finish(self, call: Call) -> web.StreamResponse:
+        restore = await self._file_restore() if call.flag("starts") else None
+        plans = await restore.plans_of_hold(call.parts["id"]) if restore else {}
+
         def decide() -> tuple[Group, None]:
             hold = volume_moves.stopped_hold(self._memory, call.parts["id"])
             now = self._backend.clock.now()
             group = volume_moves.finish(self._memory, hold, now)
             is_restore = hold.source is None and hold.target is not None
             forgotten = restoring(self._memory, hold.volumes, now) if is_restore else ()
-            return replace(group, changes=(*group.changes, *forgotten)), None
+            changes = (*group.changes, *forgotten)
+            changes += restore.following(hold, changes, plans) if restore else ()
+            return replace(group, changes=changes), None
 
         await self._write(decide)
         return call.empty()
+
+    @handles(shoal_routes.HOLD_START)
+    async def start(self, call: Call) -> web.StreamResponse:
+        request = await call.body(HoldRequest)
+        await self._backend.read(call)
+        restore = await self._file_restore()
+        return call.json(await restore.start(call.parts["id"], request))
+
+    async def _file_restore(self) -> "FileRestore":
+        await import_in_thread("manager.backup.volume_restore.file_restore")
+        from manager.backup.volume_restore.file_restore import FileRestore
+
+        backend = self._backend
+        return FileRestore(backend.operations, backend.clock, backend.ask_agent)
 
     @handles(shoal_routes.HOLD_COPY)
     async def copy(self, call: Call) -> web.StreamResponse:

@@ -12,9 +12,14 @@ from msgspec.structs import replace
 
 from manager.state.data_locks import awaited_work, check_no_swap
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import is_replacing_data, running_restore
+from manager.state.lifecycle.restores import (
+    has_services_stopped_by_restore,
+    is_replacing_data,
+    running_restore,
+)
 from manager.state.view import View, is_stopped
 from shoal.model.api.volume_backups import app_command
+from shoal.model.api.volume_transfer import HOLD_TIME
 from shoal.model.changes import Change
 from shoal.model.errors import Conflict
 from shoal.model.rollouts import UNWRITTEN, AppOperations, AppRollout, Operation, OperationKind
@@ -55,8 +60,8 @@ COLUMNS = (
 )
 _TAKES, _BESIDE, _NO = Rule.TAKES_OVER, Rule.BESIDE, Rule.REFUSED
 TABLE: Mapping[Activity, tuple[Rule, ...]] = {
-    Activity.DEPLOYING: (_TAKES, _TAKES, _BESIDE, _TAKES, _TAKES, _BESIDE, _BESIDE, _TAKES),
-    Activity.DEPLOYING_STOPPED: (_TAKES, _NO, _BESIDE, _TAKES, _TAKES, _BESIDE, _BESIDE, _NO),
+    Activity.DEPLOYING: (_TAKES, _TAKES, _BESIDE, _TAKES, _TAKES, _NO, _BESIDE, _TAKES),
+    Activity.DEPLOYING_STOPPED: (_TAKES, _NO, _BESIDE, _TAKES, _TAKES, _NO, _BESIDE, _NO),
     Activity.STARTING: (_TAKES, _TAKES, _BESIDE, _TAKES, _TAKES, _BESIDE, _BESIDE, _NO),
     Activity.STOPPING: (_TAKES, _BESIDE, _TAKES, _BESIDE, _BESIDE, _BESIDE, _BESIDE, _NO),
     Activity.REMOVING: (_NO, _NO, _NO, _NO, _BESIDE, _NO, _NO, _NO),
@@ -91,6 +96,8 @@ def activities(view: View, app: str) -> Iterator[tuple[Activity, str]]:
     if (restore := running_restore(view, app)) is not None:
         is_replacing = is_replacing_data(view, restore)
         yield Activity.RESTORING if is_replacing else Activity.AROUND_RESTORE, ""
+    elif has_services_stopped_by_restore(view, app):
+        yield Activity.RESTORING, ""
     for own in record_of(view, app).running:
         if own.order is not None:
             yield _OF_ORDERS[own.kind], own.uid
@@ -125,9 +132,24 @@ def check_admitted(view: View, app: str, kind: OperationKind) -> None:
             + ("" if restore.has_begun_swapping else cancel)
         )
     advice = "try again when that has ended"
-    if activity is Activity.DEPLOYING_STOPPED:
+    if activity is Activity.RESTORING:
+        raise Conflict(
+            f"a volume of app {app} is being replaced: {advice}, or {HOLD_TIME.seconds} s after"
+            " that command was killed"
+        )
+    if activity in (Activity.DEPLOYING, Activity.DEPLOYING_STOPPED):
+        if (rollout := view.keyed(AppRollout, app)) is not None and rollout.is_held:
+            raise Conflict(about_hold(rollout))
         advice += f", or end it with `shoal app stop {app}`"
     raise Conflict(f"app {app} is being {activity}: {advice}")
+
+
+def about_hold(rollout: AppRollout) -> str:
+    app = rollout.app
+    return (
+        f"version {rollout.app_version} of {app} is held as a canary or preview: run"
+        f" `shoal promote {app}` or `shoal abort {app}` first"
+    )
 
 
 def admitted(view: View, app: str, wanted: Operation) -> AppOperations:
@@ -179,6 +201,6 @@ def admitting_rollout(view: View, rollout: AppRollout, kind: OperationKind) -> C
     return put(view, record)
 
 
-def admitting_restore(view: View, app: str, run: str) -> Change:
+def admitting_restore(view: View, app: str, run: str, kind: OperationKind) -> Change:
     """Return the change that admits a restore. Its own record tells how far it is."""
-    return put(view, admitted(view, app, Operation(uid=run, kind=OperationKind.RESTORE)))
+    return put(view, admitted(view, app, Operation(uid=run, kind=kind)))

@@ -238,6 +238,7 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.CHARTS: Example(given={"node": "nosuch"}),
     shoal_routes.VOLUME_MOVE_PASS: Example(body={"Volume": "a", "Source": "a", "Target": "b"}),
     shoal_routes.HOLD_CREATE: Example(body={"Volumes": []}),
+    shoal_routes.HOLD_START: Example(body={"Volumes": []}),
     shoal_routes.IMAGE_USE_CHECK: Example(given={"image": "a"}),
     shoal_routes.IMAGE_NAMES_CHECK: Example(body={"given": ["a:1"], "pulled": ["a:2"]}),
     # No node has the label, so nothing is started or pulled.

@@ -47,7 +47,9 @@ def test_files_from_before_an_upgrade_come_back_only_by_the_advised_steps(shop, 
     assert (shop.major, shop.content, shop.sql(WRITES)) == (18, content, "0")
 
     by_hand = ("volume", "restore", "shop_data", archive, "--force", "--yes")
-    assert "does not work on the restored data" in shoal(shop.cluster, "m1", *by_hand, status=1)
+    assert "not all services work after the restore" in shoal(
+        shop.cluster, "m1", *by_hand, status=1
+    )
 
 
 def test_service_that_exits_with_0_fails_the_restore_of_its_volume(node, tmp_path):
@@ -102,3 +104,38 @@ def test_backup_whose_restore_has_failed_is_not_named_as_the_last_good_one(node,
         run(*restore, "--backup", good)
     finally:
         run("rm", "picky", "--volumes", "--yes")
+
+
+@pytest.mark.usefixtures("images")
+def test_restore_of_a_file_starts_an_apps_services_in_order_and_judges_them(node, tmp_path):
+    node.load("busybox-latest")
+    common = {"image": "busybox:latest", "pull_policy": "never", "init": True}
+    common["volumes"] = ["data:/data"]
+    slow = "[ -e /data/bad ] && exit 1; sleep 3; touch /tmp/up /data/up; exec sleep 999"
+    check = {"test": ["CMD", "test", "-e", "/tmp/up"], "interval": "1s", "start_period": "30s"}
+    services = {
+        "db": common | {"command": ["sh", "-c", slow], "healthcheck": check},
+        "web": common
+        | {
+            "command": ["sh", "-c", "[ -e /data/up ] || touch /data/early; exec sleep 999"],
+            "depends_on": {"db": {"condition": "service_healthy"}},
+        },
+    }
+    file, good, bad = (str(tmp_path / name) for name in ("compose.yaml", "good", "bad"))
+    with open(file, "w") as compose:
+        json.dump({"services": services, "volumes": {"data": {}}}, compose)
+
+    def run(*words: str, status: int = 0) -> str:
+        return shoal(node, "m1", *words, status=status)
+
+    run("deploy", "-f", file, "--app", "turns")
+    try:
+        for archive, command in ((good, ("rm", "/data/up")), (bad, ("touch", "/data/bad"))):
+            run("exec", "turns/web", "--", *command)
+            run("volume", "backup", "turns_data", archive)
+        run("volume", "restore", "turns_data", good, "--force", "--yes")
+        assert run("exec", "turns/web", "--", "ls", "/data").split() == ["up"]
+        failure = run("volume", "restore", "turns_data", bad, "--force", "--yes", status=1)
+        assert "not all services work after the restore: db" in failure
+    finally:
+        run("rm", "turns", "--volumes", "--yes")

@@ -18,7 +18,7 @@ from agent.replication.peers import (
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.pki.tls import peer_of_transport
-from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes import copy_routes
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import NodeID
 
@@ -31,34 +31,34 @@ class VolumeCopyHandlers:
     def __init__(self, find: Callable[[NodeID, str], Peer]) -> None:
         self._find = find
 
-    @handles(shoal_routes.COPY_INSPECT)
+    @handles(copy_routes.COPY_INSPECT)
     async def inspect(self, call: Call) -> web.StreamResponse:
         peer, request = await self._read(call, Inspect)
         return call.json(await peer.inspect(request))
 
-    @handles(shoal_routes.COPY_SERVE)
+    @handles(copy_routes.COPY_SERVE)
     async def serve(self, call: Call) -> web.StreamResponse:
         peer, request = await self._read(call, Serve)
         return call.json(await peer.serve(request))
 
-    @handles(shoal_routes.COPY_HASHES)
+    @handles(copy_routes.COPY_HASHES)
     async def hashes(self, call: Call) -> web.StreamResponse:
         peer, request = await self._read(call, Hashes)
         return call.json(await peer.hashes(request))
 
-    @handles(shoal_routes.COPY_RESERVE)
+    @handles(copy_routes.COPY_RESERVE)
     async def reserve(self, call: Call) -> web.StreamResponse:
         peer, request = await self._read(call, Reserve)
         await peer.reserve(request)
         return call.empty()
 
-    @handles(shoal_routes.COPY_CONFIRM)
+    @handles(copy_routes.COPY_CONFIRM)
     async def confirm(self, call: Call) -> web.StreamResponse:
         peer, request = await self._read(call, Confirm)
         await peer.confirm(request)
         return call.empty()
 
-    @handles(shoal_routes.COPY_SEAL)
+    @handles(copy_routes.COPY_SEAL)
     async def seal(self, call: Call) -> web.StreamResponse:
         peer, request = await self._read(call, Seal)
         await peer.seal(request)

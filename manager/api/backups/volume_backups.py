@@ -23,6 +23,7 @@ from manager.backup.volumes import selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
+from manager.state.app_operations import check_admitted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
@@ -38,6 +39,7 @@ from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Group
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
+from shoal.model.rollouts import OperationKind
 
 
 class VolumeBackupHandlers:
@@ -174,7 +176,7 @@ class VolumeBackupHandlers:
                 ).with_code(ErrorCode.NEEDS_ADMIN)
             check_destination(request.source.destination, request.source.credentials)
         await self._backend.read(call)
-        restore_requests.check_idle(self._memory, call.parts["app"])
+        check_admitted(self._memory, call.parts["app"], OperationKind.RESTORE)
 
     async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
         saved = await self._storages.saved(request.from_app or app, request.source)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.commands.request_values import stored_value_notices, with_stored_values
-from manager.apps.commands.scale import ScaleWatch
+from manager.apps.commands.scale import ScaleWatch, urls_before
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.desired_state.app_records import AppRecords
 from manager.apps.files.served_files import newly_served
@@ -356,9 +356,10 @@ class Deployer:
         timeout = patience_of(request.timeout)
         await self._operations.barrier.wait()
         intent = scale_intent(self._memory, app, request)
+        worked = await urls_before(self._operations, intent)
         plan = (await self._write(intent, request.timeout)).plan
         plan = replace(plan, notices=(*intent.app.notices, *plan.notices))
-        return ScaleWatch(self._operations, self._clock, plan, timeout)
+        return ScaleWatch(self._operations, self._clock, plan, timeout, worked)
 
     async def _write(
         self, intent: Intent, patience: int, announce: Announce = unheard

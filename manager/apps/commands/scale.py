@@ -1,4 +1,4 @@
-"""Follows services that were just scaled. It writes nothing, so a deploy goes on beside it."""
+"""Follows services that were just scaled. It writes none, so a deploy goes on beside it."""
 
 import asyncio
 from datetime import timedelta
@@ -6,9 +6,12 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
+from manager.apps.intents.kinds import Scale
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.first_starts import overdue_failures
+from manager.apps.rollout.lifecycle.ending import Ending, unanswered
+from manager.apps.rollout.lifecycle.owed_urls import is_alone, noting_urls
 from manager.apps.rollout.reporting.progress import (
     POLL_SECONDS,
     REST_SECONDS,
@@ -16,6 +19,7 @@ from manager.apps.rollout.reporting.progress import (
     Send,
 )
 from manager.apps.rollout.reporting.wording import failure_of, progress_of
+from manager.apps.rollout.working_urls import working_now
 from manager.apps.verdict.policy import SCALE
 from manager.apps.verdict.verdict import Waiting, Working
 from manager.apps.verdict.watcher import Watcher
@@ -27,23 +31,48 @@ from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import DeployEvent, Progress, ServiceFailure, Verdict
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import active_scale_settings
+from shoal.model.changes import Group
 from shoal.model.defaults import replicas_of
+from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Phase, Trouble
+from shoal.model.rollouts import OwedUrls, Phase, Trouble
+
+_UID = "scale"
+"""It is not in the app's record."""
+
+
+async def urls_before(operations: Operations, intent: Scale) -> OwedUrls:
+    """Return the URLs that a scale upwards must not break, or that one to 0 makes owed."""
+    view, app = operations.memory, intent.app.name
+    is_at_stake = any(
+        count is not None and count != present and not 0 < count < present
+        for name, count in intent.replicas.items()
+        if (service := view.service_named(name)) is not None
+        for present in [replicas_of(service.spec)]
+    )
+    return await working_now(operations, app) if is_at_stake else OwedUrls()
 
 
 class ScaleWatch:
     """Waits until the services of a written `Scale` have their tasks."""
 
     def __init__(
-        self, operations: Operations, clock: Clock, plan: DeployPlan, timeout: timedelta
+        self,
+        operations: Operations,
+        clock: Clock,
+        plan: DeployPlan,
+        timeout: timedelta,
+        worked: OwedUrls,
     ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
         self._plan = plan
+        self._worked = worked
+        self._seconds = int(timeout.total_seconds())
         self._watcher = Watcher(self._memory, replace(SCALE, timeout=timeout))
+        self._error = ""
         self._ended: dict[str, Progress] = {}
         self._failures: list[ServiceFailure] = []
 
@@ -52,6 +81,19 @@ class ScaleWatch:
         for notice in self._plan.notices_of_rollout:
             await send(DeployEvent(notice=notice))
         lines, steps = ProgressLines(send), self._plan.services
+        reduces = any(_added(step) < 0 for step in steps)
+        try:
+            if reduces:
+                await self._owe_urls()
+            await self._await_tasks(lines)
+            if not (reduces or self._failures):
+                await self._check_responses(lines)
+        except ClusterError as error:
+            self._error = f"{error}; the replicas are stored, so run the command again to check"
+        await send(DeployEvent(verdict=self._verdict()))
+
+    async def _await_tasks(self, lines: ProgressLines) -> None:
+        steps = self._plan.services
         with self._memory.woken_by(Service, Task) as changed:
             while True:
                 changed.clear()
@@ -62,7 +104,25 @@ class ScaleWatch:
                     break
                 await asyncio.sleep(REST_SECONDS)
                 await wait_for_event(changed, POLL_SECONDS)
-        await send(DeployEvent(verdict=self._verdict()))
+
+    async def _check_responses(self, lines: ProgressLines) -> None:
+        """Another command that is changing the app has the last word."""
+        app = self._plan.version.app
+        if not is_alone(self._memory, app, _UID):
+            return
+        raised = [step.spec.name for step in self._plan.services if _added(step) > 0]
+        ending = Ending(app, _UID, raised, self._worked, self._seconds)
+        self._failures += await unanswered(self._operations, ending, lines)
+        if self._failures:
+            await self._owe_urls()
+
+    async def _owe_urls(self) -> None:
+        def decide() -> tuple[Group, None]:
+            changes = noting_urls(self._memory, self._plan.version.app, self._worked)
+            return Group(changes, "URLs noted"), None
+
+        if self._worked.working:
+            await self._operations.writer.write(decide)
 
     def _look(self, step: ServiceStep) -> Progress:
         view, now, name = self._memory, self._clock.now(), short_name(step.spec)
@@ -97,10 +157,16 @@ class ScaleWatch:
         summary = f"Scaled {app}: {counts}" if changed else f"No changes: {app} has {counts}"
         if failed := [failure.service for failure in self._failures]:
             summary = f"the scaling of {app} has failed: {first_names(failed, 5)} failed"
+        elif self._error:
+            summary = f"the scaling of {app} was not checked: {self._error}"
         return Verdict(
-            succeeded=not failed,
+            succeeded=not (failed or self._error),
             changed=changed,
             summary=summary,
             status=app_status(self._memory, app, self._operations.me),
             failures=tuple(self._failures),
         )
+
+
+def _added(step: ServiceStep) -> int:
+    return replicas_of(step.spec) - replicas_of(step.before.spec) if step.before else 0

@@ -19,8 +19,8 @@ from manager.apps.intents.selection import dependencies, for_running_release, na
 from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.first_starts import not_ready, overdue_failures
+from manager.apps.rollout.lifecycle.ending import Ending, unanswered
 from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
-from manager.apps.rollout.lifecycle.start_check import unanswered
 from manager.apps.rollout.lifecycle.start_writer import StartWriter
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.reporting.progress import (
@@ -180,8 +180,9 @@ class Start:
         if all(state.phase is Phase.SUCCEEDED for state in states) and not self._ownership.lost:
             started = [step.spec.name for step in steps if step.action is not Action.KEEP]
             seconds = int(self._timeout.total_seconds())
+            ending = Ending(self._app, self._ownership.uid, started, timeout=seconds)
             self._unanswered = await unanswered(
-                self._operations, self._app, started, self._ownership, lines, seconds
+                self._operations, ending, lines, self._ownership.check_current
             )
 
     def _is_followed(self, name: str) -> bool:

@@ -2,7 +2,7 @@
 
 from manager.apps.history.versions import running_rollout
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
-from manager.state.app_operations import obstacle_to
+from manager.state.app_operations import about_hold, obstacle_to
 from manager.state.lifecycle.begun_migrations import has_slow_start
 from manager.state.view import View, is_stopped
 from shoal.model.rollouts import AppRollout, OperationKind
@@ -15,12 +15,9 @@ def why_busy(view: View, app: str, *, is_scheduled: bool) -> str:
     """
     rollout = running_rollout(view, app)
     if rollout is not None and (is_scheduled or not _awaits_slow_start(view, rollout)):
-        version = f"version {rollout.app_version} of {app}"
         if rollout.is_held:
-            return (
-                f"{version} is held as a canary or preview: run `shoal promote {app}` or"
-                f" `shoal abort {app}` first"
-            )
+            return about_hold(rollout)
+        version = f"version {rollout.app_version} of {app}"
         return f"{version} is still being deployed: try again when that has ended"
     kind = OperationKind.AUTOMATIC if is_scheduled else OperationKind.AMENDMENT
     if (activity := obstacle_to(view, app, kind)) is not None:

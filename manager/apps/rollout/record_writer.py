@@ -13,7 +13,6 @@ from manager.apps.history.journal_outcomes import with_outcomes
 from manager.apps.history.outcomes import marking_steps, with_verdict
 from manager.apps.history.versions import overruled, stored_versions
 from manager.apps.plan.steps import ServiceStep, refreshed
-from manager.apps.rollout.planned_runs import without_repeat
 from manager.apps.rollout.reporting.failure_records import recording_failure
 from manager.apps.rollout.service_stops import deploy_fills_slots, starting_again
 from manager.apps.rollout.spec_writer import SpecWriter
@@ -23,7 +22,7 @@ from manager.state.app_operations import operation_of
 from manager.state.caller_rights import lost_rights
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
-from manager.state.lifecycle.role_table import left_to_admin, other_data_notice
+from manager.state.lifecycle.role_table import left_to_admin
 from manager.state.view import View, is_stopped
 from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -99,9 +98,6 @@ class RecordWriter(SpecWriter):
                 return Group(())
             return Group(starting_again(view, service, now, ids, completed=True), "started")
 
-        if (spec := without_repeat(self._memory, self._rollout, step.spec)) != step.spec:
-            await self._notify(other_data_notice(spec, "its data is restored meanwhile"))
-            step = replace(step, spec=spec)
         await super().apply(step)
         keeps_tasks = self._starts and not step.replaces_tasks
         if keeps_tasks and deploy_fills_slots(self._memory, step.before):

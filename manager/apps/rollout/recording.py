@@ -9,6 +9,7 @@ from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix, Restore
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
+from manager.apps.rollout.lifecycle.owed_urls import inheriting
 from manager.apps.rollout.logins import INGRESS, Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import deploy_fills_slots
 from manager.apps.services.service_specs import has_open_replicas
@@ -108,6 +109,7 @@ def recording(
 ) -> tuple[Change, ...]:
     """Return the changes that start a rollout, or let the running one stand in for it."""
     view, work = operations.memory, plan.work
+    wanted = inheriting(view, wanted)
     if (stored := view.keyed(AppRollout, wanted.app)) is None:
         return insert(wanted), *_beginning(view, wanted, plan, kind)
     requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
@@ -115,9 +117,7 @@ def recording(
     has_other_work = (work and work.job) or (awaited and awaited.rule != (work and work.rule))
     if is_new_version or has_other_work or not _includes(operations, stored, wanted):
         earlier = (stored.app_version, stored.result) if stored.result else None
-        owed = stored.owed_urls
-        owed = replace(owed, rollout=wanted.uid) if owed.working else owed
-        wanted = replace(wanted, requests=requests, earlier=earlier, owed=owed)
+        wanted = replace(wanted, requests=requests, earlier=earlier)
         return put(view, wanted), *_beginning(view, wanted, plan, kind)
     # A rollback joins too: a new rollout would forget the timeout, the email and the removals.
     email = stored.ingress_email

@@ -96,16 +96,12 @@ def _restores_deployed_version(view: View, rollout: AppRollout) -> bool:
     return old is not None and old.state is VersionState.DEPLOYED
 
 
-async def urls_working_now(operations: Operations, app: str) -> tuple[str, ...]:
+async def working_now(operations: Operations, app: str) -> OwedUrls:
     """Return the app's URLs that answer at once. This is for a command without a rollout."""
-    return tuple(sorted(working_urls(await _quick_probes(operations, app))))
-
-
-async def expected_now(operations: Operations, app: str) -> Expected:
-    """Like `urls_working_now`, with the URLs that serve a page."""
     probes = await _quick_probes(operations, app)
-    working = frozenset(working_urls(probes))
-    return Expected(working, working & {p.address for p in probes if serves_page(p.status)})
+    working = working_urls(probes)
+    served = working & {probe.address for probe in probes if serves_page(probe.status)}
+    return OwedUrls(working=tuple(sorted(working)), served=tuple(sorted(served)))
 
 
 async def urls_still_broken(operations: Operations, app: str) -> list[str]:

@@ -4,12 +4,11 @@ A client may have cached later data, and MongoDB's drivers refuse a primary of a
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from shlex import join, quote
+from shlex import join
 from typing import NamedTuple
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.container_data import restart_risks
-from manager.apps.rollout.planned_runs import has_changed_run_ahead
 from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volume_restore.running_jobs import planned_stops, running_jobs
 from manager.backup.volumes.volume_users import services_using
@@ -118,12 +117,7 @@ def _finished_jobs(
         if not owners or is_initiator(view, job) or ran_before_restore(view, job):
             continue
         runs = finished_run(view, job)
-        if runs and has_changed_run_ahead(view, job):
-            yield (
-                f"the deploy in progress changes job {short_name(job.spec)}, and may run it on"
-                f" the restored data. To prevent that, run `shoal app stop {quote(app)}` first"
-            )
-        elif runs and ruling(view, job, Occasion.OTHER_DATA, runs).tells:
+        if runs and ruling(view, job, Occasion.OTHER_DATA, runs).tells:
             change = f"the data of {first_names(owners, _NAMED)} is restored"
             yield other_data_notice(job.spec, change)
 

@@ -50,19 +50,25 @@ def holding_back(
     """
     if check is None or running_rollout(view, restore.app):
         return ()
+    names, stops = stopping_dependents(view, restore, check, now)
+    held = (*check.held_back, *names)
+    return (Update(replace(check, held_back=held)), *stops) if names else ()
+
+
+def stopping_dependents(
+    view: View, restore: AppRestore, check: RestoreCheck, now: datetime
+) -> tuple[tuple[str, ...], tuple[Change, ...]]:
+    """Return the names of the services to hold back, and the changes that stop them."""
     users, declared = volume_users(view, restore), stored_dependencies(view, restore.app)
     services = filter(None, map(view.service_named, sorted({*users, *check.clients})))
     running = {s.spec.name: s for s in services if should_run(view, s)}
-    later = [
-        service
+    later = {
+        name: service
         for name, service in running.items()
         if name in users and dependencies_among(declared, name, running)
-    ]
-    if not later:
-        return ()
-    held = (*check.held_back, *(service.spec.name for service in later))
-    stops = (change for service in later for change in stopping(view, service, now))
-    return Update(replace(check, held_back=held)), *stops
+    }
+    stops = (change for service in later.values() for change in stopping(view, service, now))
+    return tuple(later), tuple(stops)
 
 
 def releasing(view: View, check: RestoreCheck | None, now: datetime) -> Iterator[Change]:

@@ -14,7 +14,8 @@ from itertools import chain
 
 from msgspec.structs import replace
 
-from manager.apps.rollout.working_urls import urls_working_now
+from manager.apps.rollout.lifecycle.owed_urls import noting_urls
+from manager.apps.rollout.working_urls import working_now
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore import running_jobs as jobs
 from manager.backup.volume_restore.app_swap import AppSwap, await_stops
@@ -89,7 +90,6 @@ class RestoreJob:
             async with asyncio.TaskGroup() as group:
                 renewing = group.create_task(self._all_holds.keep_renewing(), name="holds")
                 await self._reserve_empty_volumes()
-                await self._note_working_urls()
                 await self._replace_all()
                 renewing.cancel()
             for volume, labels in self._to_replicate.items():
@@ -180,17 +180,18 @@ class RestoreJob:
         await self._write(reserving)
 
     async def _note_working_urls(self) -> None:
-        """Store the URLs that must not answer with server errors afterwards."""
+        """Store the URLs that must work again afterwards, or else after a later command."""
         view, restore = self._view, self._restore
         if restore.has_stopped or check_of(view, restore) is None:
             return
-        urls = await urls_working_now(self._tools.operations, restore.app)
+        urls = await working_now(self._tools.operations, restore.app)
 
         def noting() -> Iterator[Change]:
             if (check := check_of(view, restore)) is not None:
-                yield Update(replace(check, working_urls=urls))
+                yield Update(replace(check, working_urls=urls.working))
+                yield from noting_urls(view, restore.app, urls)
 
-        if urls:
+        if urls.working:
             await self._write(noting)
 
     async def _has_no_files(self, volume: RestoredVolume) -> bool:
@@ -295,6 +296,7 @@ class RestoreJob:
     ) -> list[KeptSnapshot]:
         if self._swap is not None:
             await self._swap.stop_services()
+        await self._note_working_urls()
         await self._stop_jobs(volumes, holds)
         if names := self._services(volumes):
             await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)

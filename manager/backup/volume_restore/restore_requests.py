@@ -5,11 +5,11 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.backup.volume_restore.clients import Clients
 from manager.backup.volume_restore.failures import cancelling, requesting
-from manager.backup.volume_restore.held_back import releasing
+from manager.backup.volume_restore.held_back import releasing, volume_users
 from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
-from manager.backup.volumes.volume_users import services_using
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, check_admitted
@@ -39,7 +39,10 @@ from shoal.model.stored_causes import Why
 
 
 def check_idle(view: View, app: str) -> None:
-    check_admitted(view, app, OperationKind.RESTORE)
+    """Raise if a backup, or the restore of a command that also deploys, cannot begin now."""
+    check_admitted(view, app, OperationKind.RELEASE)
+    if (restore := view.keyed(AppRestore, app)) is not None:
+        restore.check_ended()
 
 
 def check_of(view: View, restore: AppRestore) -> RestoreCheck | None:
@@ -83,40 +86,46 @@ def start_restore(
     if (source := request.source) is not None:
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
         restore = replace(restore, destination=source.destination, sealed=sealed)
-    admission = admitting_restore(view, app, restore.run)
+    # A recovery gives an app its data on a new node, whatever deploy the backup has caught.
+    kind = OperationKind.MOVE if restoration.clients is None else OperationKind.RESTORE
+    admission = admitting_restore(view, app, restore.run, kind)
     changes = (put(view, restore), admission, *requesting(view, restore, request))
     if restoration.clients is not None:
-        earlier = view.keyed(RestoreCheck, app)
-        check = RestoreCheck(
-            id=RestoreCheck.id_for(app),
-            created_at=now,
-            run=restore.run,
+        check = replace(
+            new_check(view, restore, restoration.clients),
             is_partial=bool(request.volumes) or request.lost,
             skip_data_check=request.skip_data_check,
             delete_first=request.delete_first,
-            clients=restoration.clients.names,
-            initiators=restoration.clients.initiators,
-            servers=_servers(view, app, restoration),
-            failed_on=earlier.failed_on if earlier is not None else {},
-            failed_snapshots=earlier.failed_snapshots if earlier is not None else {},
         )
         changes += (put(view, check),)
     return Group(changes, "restore requested"), restore_status(restore)
 
 
-def _servers(view: View, app: str, restoration: Restoration) -> tuple[str, ...]:
-    names = {s.spec.name for v in restoration.volumes for s in services_using(view, v.volume)}
-    if (clients := restoration.clients) is not None:
-        # A young client may be a seed, which would repeat for ever if it could become no job.
-        names.update(
-            client.spec.name
-            for client in filter(None, map(view.service_named, clients.names))
-            if not role(view, client).kind.is_undecided
-        )
-        names.difference_update(clients.initiators)
+def new_check(view: View, restore: AppRestore, clients: Clients) -> RestoreCheck:
+    earlier = view.keyed(RestoreCheck, restore.app)
+    return RestoreCheck(
+        id=RestoreCheck.id_for(restore.app),
+        created_at=restore.created_at,
+        run=restore.run,
+        clients=clients.names,
+        initiators=clients.initiators,
+        servers=_servers(view, restore, clients),
+        failed_on=earlier.failed_on if earlier is not None else {},
+        failed_snapshots=earlier.failed_snapshots if earlier is not None else {},
+    )
+
+
+def _servers(view: View, restore: AppRestore, clients: Clients) -> tuple[str, ...]:
+    # A young client may be a seed, which would repeat for ever if it could become no job.
+    decided = (
+        client.spec.name
+        for client in filter(None, map(view.service_named, clients.names))
+        if not role(view, client).kind.is_undecided
+    )
+    names = volume_users(view, restore).union(decided).difference(clients.initiators)
     return tuple(
         service.spec.name
-        for service in view.services_of_app(app)
+        for service in view.services_of_app(restore.app)
         if service.spec.name in names
         if ran_before_restore(view, service) or _is_serving(view, service)
     )

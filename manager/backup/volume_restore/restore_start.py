@@ -11,8 +11,8 @@ from typing_extensions import override
 from manager.apps.compose.app_spec import Condition, in_order
 from manager.apps.history.versions import running_rollout
 from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.rollout.lifecycle.ending import LEFT_TO_ANOTHER, Ending, check_responses
 from manager.apps.rollout.reporting.progress import POLL_SECONDS, REST_SECONDS
-from manager.apps.rollout.response_check import silent_services
 from manager.apps.rollout.service_stops import starting_again
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.spec_writer import SpecWriter
@@ -49,7 +49,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Phase
+from shoal.model.rollouts import OwedUrls, Phase
 from shoal.model.sidecars import owner_names
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
@@ -339,22 +339,28 @@ class RestoreStart:
         )
 
     async def _unanswered(self) -> list[ServiceFailure]:
-        """Probe the services' URLs and ports, unless a deploy is going to."""
+        """Probe the services' URLs and ports, unless a later deploy is going to."""
         view, app = self._view, self._restore.app
-        if (check := check_of(view, self._restore)) is None or running_rollout(view, app):
+        check, rollout = check_of(view, self._restore), running_rollout(view, app)
+        if check is None:
+            return []
+        if rollout is not None and not rollout.is_held:
+            await self._warn(*[LEFT_TO_ANOTHER] * bool(check.working_urls))
             return []
         servers = (name for name in self._names if name not in self._initiators)
         own = list(filter(None, (self._service(n) for n in servers if n in self._used)))
+        names = [service.spec.name for service in own]
+        ending = Ending(app, "", names, OwedUrls(working=check.working_urls))
         async with alongside(self._explain_probes(own)):
-            operations = self._tools.operations
-            failures, warnings = await silent_services(operations, own, check.working_urls)
+            failures, warnings = await check_responses(self._tools.operations, ending)
         await self._warn(*warnings)
         return failures
 
     async def _explain_probes(self, services: Sequence[Service]) -> None:
         await asyncio.sleep(_QUIET_PROBES.total_seconds())
         names = [service.spec.name for service in services if is_reachable(service.spec)]
-        await self._show(f"Waiting for the URLs and ports of {first_names(names, _NAMED)}")
+        subject = first_names(names, _NAMED) if names else self._restore.app
+        await self._show(f"Waiting for the URLs and ports of {subject}")
 
     async def _record(self, change: Callable[[RestoreCheck], RestoreCheck]) -> None:
         def decide() -> list[Change]:

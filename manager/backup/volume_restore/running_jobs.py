@@ -118,8 +118,8 @@ def about_stop(job: Service) -> str:
         )
     command = join(("shoal", "app", "start", f"{app}/{short_name(job.spec)}"))
     return (
-        f"the running job {name} is stopped, which ends a deploy that waits for it. It stays"
-        f" stopped until `{command}` or a deploy runs it again"
+        f"the running job {name} is stopped. It stays stopped until `{command}` or a deploy"
+        " runs it again"
     )
 
 

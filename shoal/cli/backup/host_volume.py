@@ -233,10 +233,13 @@ async def wait_for_reboots(client: Client, request: HoldRequest) -> None:
 
 
 @asynccontextmanager
-async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterator[str]:
+async def services_stopped(
+    client: Client, request: HoldRequest, *, starts: bool = False
+) -> AsyncIterator[str]:
     """Keep the volumes' services stopped during the block; yield the hold's id.
 
-    The services move to the target node only if the block succeeds.
+    The services move to the target node only if the block succeeds. With `starts`, the leader
+    then starts them in order, as after the restore of an app.
     """
     if not request.source and not request.target:  # not a manager, so there are no services
         yield ""
@@ -252,7 +255,8 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
                 await stopped.wait()
                 yield hold.id
                 renewing.cancel()
-        finish = partial(client.send, "POST", HOLD_FINISH.path(id=hold.id))
+        query = {"starts": "1"} if starts else {}
+        finish = partial(client.send, "POST", HOLD_FINISH.path(id=hold.id), query=query)
         await Follower().write(finish, "The last step may not be stored")
     except BaseException:
         try:

@@ -4,19 +4,44 @@ from collections.abc import Iterable
 from contextlib import aclosing
 from functools import partial
 
+from msgspec.structs import replace
+
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.report import print_failure
+from shoal.cli.backup.restore_progress import follow_restore
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.client.waiting import APP_QUIET_SECONDS, Reminder
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
-from shoal.model.api.routes.shoal_routes import SERVICE_VERIFY
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.api.routes.shoal_routes import HOLD_START, SERVICE_VERIFY
+from shoal.model.api.volume_backups import RestoreState, RestoreStatus
+from shoal.model.api.volume_transfer import HoldRequest
+from shoal.model.errors import Conflict, ErrorCode, FailedPrecondition, NotFound, Unavailable
+
+
+async def follow_apps(client: Client, hold: str, request: HoldRequest) -> bool:
+    """Raise unless the volume's apps work again. Return whether it has any."""
+    follower, path = Follower("shoal status"), HOLD_START.path(id=hold)
+    start = partial(client.call, "POST", path, list[RestoreStatus], body=request)
+    try:
+        restores = await follower.repeat(start)
+    except NotFound as error:
+        if error.code != ErrorCode.UNKNOWN_ROUTE:
+            raise
+        return False  # COMPAT(peer 0.7): Its manager judges only single services.
+    except Conflict as error:
+        raise Conflict(
+            f"the volume is restored, but its apps are not checked: {error}"
+        ) from error
+    for status in restores:
+        # One that has failed already is asked for again, and reported like any other.
+        await follow_restore(client, replace(status, state=RestoreState.RUNNING))
+    return bool(restores)
 
 
 async def judge_services(client: Client, services: Iterable[str]) -> None:
-    """Raise unless the services with these IDs work, by the verdict of a deploy."""
+    """Raise unless the services with these IDs work. This is for services outside apps."""
     follower = Follower("shoal status")
     follower.hint = (
         "The volume is restored, and its services keep starting: see `shoal status`."

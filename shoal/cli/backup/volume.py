@@ -23,7 +23,7 @@ from shoal.cli.backup.host_volume import (
     wait_for_reboots,
 )
 from shoal.cli.backup.replaced_files import kept_until_services_work
-from shoal.cli.backup.restored_services import judge_services
+from shoal.cli.backup.restored_services import follow_apps, judge_services
 from shoal.cli.backup.volume_move import move_volumes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
@@ -237,9 +237,9 @@ async def _restore_into(
         await volume.check_writable(force=arguments.force, is_confirmed=arguments.yes)
         await volume.run_hook(arguments.before, arguments.hook_user)
         before = users_in((await volume.use()).labels)
-        async with services_stopped(
-            client, HoldRequest(volumes=(volume.name,), target=volume.node, stops_jobs=True)
-        ):
+        request = HoldRequest(volumes=(volume.name,), target=volume.node, stops_jobs=True)
+        starts = not (obstacle or arguments.after)
+        async with services_stopped(client, request, starts=starts) as hold:
             query = volume.query | {"force": str(int(arguments.force))}
             query |= {"keep": keep} if keep else {}
             shown = shown_stream(f"Restoring {volume.title}", archive, size or None)
@@ -266,7 +266,8 @@ async def _restore_into(
     if arguments.after:  # the hook may be what makes the app work
         await volume.wait_for_services()
         await volume.run_hook(arguments.after, arguments.hook_user)
-    await judge_services(client, services)
+    if not (hold and await follow_apps(client, hold, request)):
+        await judge_services(client, services)
     await volume.wait_for_services()  # the tasks of jobs get no verdict
     return 0
 

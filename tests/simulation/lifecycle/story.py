@@ -277,12 +277,12 @@ class Story:
         return bool(swaps) and command.says(r"data\b.*wait|other data")
 
     def meets_restore(self, command: Command) -> bool:
-        """Whether a command is refused, or loses its job, while a restore is at work."""
+        """Whether a command is refused while a restore is at work, or a restore by a deploy."""
+        if command.verb == "restore" and command.says("is held as|is being .*, or end it with"):
+            releases = self.commands_of(*RELEASES, until=command.ended)
+            return any(c.ended > command.began or c.is_held or c.exit_code for c in releases)
         running = self.changes(command.began, command.ended)
         restores = [c for c in running if c.verb == "restore" and c is not command]
-        stops_job = any(restore.says("running job", "ends a deploy") for restore in restores)
-        if stops_job and command.says("was stopped meanwhile"):
-            return True
         return bool(restores) and command.says("restore", "--cancel|let it finish")
 
     def meets_removal(self, command: Command) -> bool:

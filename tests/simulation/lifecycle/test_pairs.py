@@ -55,13 +55,15 @@ STARTING = ("deploy", "rollback", "start", "restart")
 REFUSED = {
     "restore": {"deploy", "rollback", "env set", "start", "restart", "restore", "rm"},
     "rm": set(COMMANDS) - {"rm"},
-    "deploy": {"env set"},
-    "rollback": {"env set"},
+    "deploy": {"env set", "restore"},
+    "rollback": {"env set", "restore"},
+    "env set": {"restore"},
 }
 """The second commands that a first one may refuse."""
 SHORT = {
     ("restore", "deploy", 0.3),
     ("restore", "env set", 2.5),
+    ("deploy", "restore", 0.3),
     ("stop", "start", 2.5),
     ("stop", "restart", 0.3),
     ("stop", "deploy", 2.5),

@@ -7,7 +7,8 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.rollout.working_urls import expected_now
+from manager.apps.rollout.lifecycle.owed_urls import noting_urls
+from manager.apps.rollout.working_urls import working_now
 from manager.operations.operations import Operations
 from manager.state.app_operations import MAX_OPERATIONS, admitted, operation_of, record_of
 from manager.state.caller_rights import account_of, lost_access
@@ -107,25 +108,11 @@ class Ownership:
 
     async def note_urls(self) -> None:
         """Note the URLs that work now. They must do so again once all of the app runs."""
-        found = await expected_now(self._operations, self._app)
+        found = await working_now(self._operations, self._app)
 
         def decide() -> Group:
             self.check_current()
-            record = record_of(self._view, self._app)
-            urls = tuple(sorted(found.urls.union(record.working_urls)))
-            served = tuple(sorted(found.served.union(record.served_urls)))
-            return self._storing(replace(record, working_urls=urls, served_urls=served))
-
-        await self._write(decide)
-
-    async def forget_urls(self) -> None:
-        """Note that the app works again, unless another command has begun to change it."""
-
-        def decide() -> Group:
-            record = record_of(self._view, self._app)
-            if any(own.order and own.uid != self._seen.uid for own in record.running):
-                return Group(())
-            return self._storing(replace(record, working_urls=(), served_urls=()))
+            return Group(noting_urls(self._view, self._app, found), "command noted")
 
         await self._write(decide)
 
@@ -143,6 +130,10 @@ class Ownership:
         self._seen = own
         if own.order and (what := lost_access(view, own.order.caller, own.order.account, app)):
             raise Conflict(f"{own.order.caller.name}, who started it, {what}")
+
+    @property
+    def uid(self) -> str:
+        return self._seen.uid
 
     @property
     def lost(self) -> Mapping[str, OperationKind]:

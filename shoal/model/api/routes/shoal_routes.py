@@ -580,7 +580,9 @@ HOLD_COPY = Route("POST", "/shoal/v1/volume/holds/{id}/copy", ADMIN, stream=True
 VOLUME_MOVE_PASS = Route("POST", "/shoal/v1/volume/move-pass", ADMIN, stream=True)
 """Copy a volume's changes to the node that it moves to, and stream the progress."""
 HOLD_FINISH = Route("POST", "/shoal/v1/volume/holds/{id}/finish", ADMIN)
-"""Release a hold, and pin the services to the copy's node."""
+"""Release a hold, and pin the services to the copy's node; `starts=1` also begins `start`."""
+HOLD_START = Route("POST", "/shoal/v1/volume/holds/{id}/start", ADMIN)
+"""Start and judge the apps of a restored volume, once for each hold; list their restores."""
 HOLD_RELEASE = Route("DELETE", "/shoal/v1/volume/holds/{id}", ADMIN)
 """Release a hold without moving the services."""
 
@@ -683,24 +685,6 @@ MOVE_SEND = _move_step("send", "volume backup")
 MOVE_RECEIVE = _move_step("receive")
 MOVE_LABELS = _move_step("labels", stream=False)
 MOVE_SWAP = _move_step("swap", "volume restore", stream=False)
-COPY_INSPECT = Route(
-    "POST", "/shoal/copies/inspect", ADMIN, workers=True, audit=None, feature="replication"
-)
-COPY_SERVE = Route(
-    "POST", "/shoal/copies/serve", ADMIN, workers=True, audit=None, feature="replication"
-)
-COPY_HASHES = Route(
-    "POST", "/shoal/copies/hashes", ADMIN, workers=True, audit=None, feature="replication"
-)
-COPY_RESERVE = Route(
-    "POST", "/shoal/copies/reserve", ADMIN, workers=True, audit=None, feature="replication"
-)
-COPY_CONFIRM = Route(
-    "POST", "/shoal/copies/confirm", ADMIN, workers=True, audit=None, feature="replication"
-)
-COPY_SEAL = Route(
-    "POST", "/shoal/copies/seal", ADMIN, workers=True, audit=None, feature="replication"
-)
 IMAGE_ALLOW = Route("GET", "/shoal/images/allow", ADMIN)
 IMAGE_ALLOW_RELAY = Route("GET", "/shoal/images/relay", ADMIN)
 IMAGE_LAYERS = Route("GET", "/shoal/images/layers", ADMIN)

@@ -1,6 +1,7 @@
 """All declared routes, for code that checks a request which another program will handle."""
 
 from shoal.model.api.routes import (
+    copy_routes,
     docker_routes,
     git_routes,
     history_routes,
@@ -9,7 +10,14 @@ from shoal.model.api.routes import (
 )
 from shoal.model.api.routes.route import ADMIN, Route, RouteIndex
 
-ROUTE_MODULES = (docker_routes, shoal_routes, history_routes, git_routes, usage_routes)
+ROUTE_MODULES = (
+    docker_routes,
+    shoal_routes,
+    history_routes,
+    git_routes,
+    usage_routes,
+    copy_routes,
+)
 ROUTES = RouteIndex(
     route
     for module in ROUTE_MODULES

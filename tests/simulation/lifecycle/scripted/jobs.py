@@ -20,7 +20,6 @@ from tests.simulation.lifecycle.project import (
     with_backend,
 )
 from tests.simulation.lifecycle.scripted.setting import SITE, history
-from tests.simulation.lifecycle.story import Command
 from tests.simulation.releases.seen import Flaw
 
 MIGRATED = {
@@ -82,7 +81,9 @@ async def app_is_restored_during_a_migration_job(owner: Owner) -> None:
     file = released(file, "web", depends_on={"db": STARTED, "migrate": COMPLETED})
     owner.meanwhile(owner.deploy({**file, "migrate": replace(MIGRATION, work=90)}))
     await owner.sees_work_by("migrate", release=1)
-    await owner.restore("--no-backup")
+    assert (await owner.restore("--no-backup")).says("is being deployed")
+    await owner.stop()
+    assert (await owner.restore("--no-backup")).exit_code == 0
     await owner.status()
 
 
@@ -152,35 +153,40 @@ def _with_slow_api(file: File) -> File:
     return {**file, "api": replace(API, start=40)}
 
 
-async def _restore_overtakes(owner: Owner, file: File) -> Command:
-    """Restore while the deploy's migration waits for a slow service."""
+async def _restore_meets(owner: Owner, file: File) -> None:
+    """Try to restore while the deploy's migration waits for a slow service."""
     deploy = owner.meanwhile(owner.deploy(_with_slow_api(file)))
     await asyncio.sleep(8)
-    restore = await owner.restore("--no-backup")
+    assert (await owner.restore("--no-backup")).says("try again when that has ended")
     await deploy
     assert [command.exit_code for command in owner.story.commands_of("deploy")] == [0, 0]
-    return restore
+    assert len(owner.story.runs_of("migrate")) == 2
 
 
 @history()
-async def restore_overtakes_the_deploy_of_an_emptied_database(owner: Owner) -> None:
+async def restore_is_refused_during_the_deploy_of_an_emptied_database(owner: Owner) -> None:
     await owner.deploy(MIGRATED)
     await owner.back_up()
     await owner.stop()
     await owner.remove_volumes()
-    assert (await _restore_overtakes(owner, MIGRATED)).says("migrate does not run again")
-    assert (await owner.deploy(_with_slow_api(MIGRATED))).says("No changes")
-    assert len(owner.story.runs_of("migrate")) == 1
+    await _restore_meets(owner, MIGRATED)
 
 
 @history()
-async def restore_overtakes_the_deploy_of_a_changed_migration(owner: Owner) -> None:
+async def restore_is_refused_during_the_deploy_of_a_changed_migration(owner: Owner) -> None:
     await owner.deploy(MIGRATED)
     await owner.back_up()
-    restore = await _restore_overtakes(owner, released(MIGRATED, "migrate"))
-    assert restore.says("may run it on the restored")
-    assert not restore.says("not run again")
-    assert len(owner.story.runs_of("migrate")) == 2
+    await _restore_meets(owner, released(MIGRATED, "migrate"))
+
+
+@history()
+async def restore_waits_for_the_abort_of_a_preview(owner: Owner) -> None:
+    await owner.deploy(file := with_backend(SITE, "web", "db", DATABASE))
+    await owner.back_up()
+    await owner.deploy(released(file, "web"), "--preview")
+    assert (await owner.restore()).says("shoal abort shop")
+    await owner.abort()
+    assert (await owner.restore()).exit_code == 0
 
 
 @history()

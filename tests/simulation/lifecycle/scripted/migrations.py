@@ -146,7 +146,10 @@ async def restore_during_a_migration(owner: Owner) -> None:
     await owner.back_up()
     owner.meanwhile(owner.deploy(released(WIKI, "web", work=10)))
     await owner.sees_work_by("web", release=2)
+    assert (await owner.restore()).says("is being deployed")
+    await owner.stop()
     await owner.restore()
+    await owner.start()
     assert not (await owner.status()).says("interrupted")
 
 

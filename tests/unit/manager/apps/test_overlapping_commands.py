@@ -116,6 +116,46 @@ async def test_start_of_a_reduced_app_does_not_fail_for_its_urls(shop) -> None:
 
 
 @simulated
+async def test_scale_from_0_fails_until_the_url_works_as_before(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    working = shop.manager.outside.probe_service
+    assert (await scale(shop, api=0)).succeeded
+    _answer_500(shop)
+    for _ in range(2):
+        verdict = await scale(shop, api=1)
+        assert verdict.summary == "the scaling of shop has failed: web failed"
+    shop.manager.outside.probe_service = working
+    assert (await scale(shop, api=1)).succeeded
+    _answer_500(shop)
+    assert (await scale(shop, api=2)).succeeded, "these errors have begun by themselves"
+
+
+@simulated
+async def test_scale_upwards_fails_if_it_breaks_a_url_and_can_be_undone(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+
+    async def breaking():
+        await asyncio.sleep(0.5)
+        _answer_500(shop)
+
+    scaled, _ = await _together(scale(shop, api=3), breaking())
+    assert "https://shop.test: 500 x" in scaled.result().failures[0].message
+    assert not (await scale(shop, api=3)).succeeded
+    assert (await scale(shop, api=1)).succeeded
+
+
+@simulated
+async def test_deploy_of_a_stopped_app_fails_unless_the_url_works_as_before(shop) -> None:
+    await serve(shop)
+    await shop.deploy(site("web"))
+    await stop(shop)
+    assert not (await shop.deploy(site("500"))).succeeded
+    assert (await shop.rollback()).succeeded
+
+
+@simulated
 async def test_restart_fails_while_a_deploy_has_left_the_url_broken(shop) -> None:
     await serve(shop)
     await shop.deploy(site("web"))

@@ -54,9 +54,34 @@ async def deploy_with_migration(apps) -> asyncio.Task:
     return deploy
 
 
+async def migration_outlasts_its_deploy(apps) -> None:
+    await backed_up(apps)
+    document = app_with("data")
+    document["services"] |= project(migrate=SLOW_TO_STOP)["services"]
+    await apps.deploy(document)
+
+
+def restoring_hold(apps) -> HoldRequest:
+    return HoldRequest(volumes=("shop_data",), target=apps.home("shop_data"), stops_jobs=True)
+
+
+def volume_call(request=None, hold: str = "", flags: tuple[str, ...] = ()) -> SimpleNamespace:
+    async def body(_):
+        return request
+
+    return SimpleNamespace(
+        body=body,
+        parts={"id": hold},
+        flag=flags.__contains__,
+        json=lambda value, *_: value,
+        empty=lambda: None,
+        request=SimpleNamespace(headers={}),
+    )
+
+
 @simulated
 async def test_migration_stops_before_its_database_and_is_not_repeated(apps) -> None:
-    deploy = await deploy_with_migration(apps)
+    await migration_outlasts_its_deploy(apps)
     assert "The running job shop_migrate is stopped" in await effects(apps)
     await apps.begin_restore()
     await apps.restored(when=has_step("Stopping shop_migrate"))
@@ -67,9 +92,8 @@ async def test_migration_stops_before_its_database_and_is_not_repeated(apps) -> 
     assert (restore.error, apps.content("shop_data")) == ("", "old")
     assert sum("`shoal app start shop/migrate`" in step for step in restore.steps) == 1
     assert any(step.startswith("Still stopping: waiting up to") for step in restore.steps)
-    assert "migrate was stopped" in (await deploy).summary
     await asyncio.sleep(MINUTE)
-    assert (len(tasks_of(apps, "migrate")), tasks_of(apps, "web")) == (1, [])
+    assert len(tasks_of(apps, "migrate")) == 1
 
 
 @simulated
@@ -148,20 +172,11 @@ async def test_deployer_stops_no_privileged_job(apps) -> None:
 
 @simulated
 async def test_restore_of_a_file_waits_for_the_jobs_that_it_stops(apps) -> None:
-    await deploy_with_migration(apps)
+    await migration_outlasts_its_deploy(apps)
     handlers = VolumeTransferHandlers(apps.manager.backend)
-
-    async def body(_):
-        return HoldRequest(
-            volumes=("shop_data",), target=apps.home("shop_data"), stops_jobs=True
-        )
-
-    call = SimpleNamespace(body=body, flag=lambda _: False, json=lambda value, *_: value)
-    hold = await handlers.hold(call)
-    assert "service migrate: it may be importing or migrating data" in hold.warnings[0]
-    assert "job shop_migrate is stopped" in hold.warnings[1]
+    hold = await handlers.hold(volume_call(restoring_hold(apps)))
+    assert "job shop_migrate is stopped" in hold.warnings[-1]
     assert is_stopped(apps.memory, apps.cluster.service("migrate"))
-    call.parts = {"id": hold.id}
     for is_over in (False, False, True):
         await asyncio.sleep(10)
-        assert (await handlers.renew(call)).stopped is is_over
+        assert (await handlers.renew(volume_call(hold=hold.id))).stopped is is_over

@@ -45,6 +45,7 @@ REPEATABLE = {
     *(api.APP_STOP, api.APP_START, api.NODE_SET_AVAILABILITY, api.TAKE_OVER),  # set a state
     *(api.CANARY_PROMOTE, api.CANARY_ABORT, docker.NODE_UPDATE),  # name a version
     *(api.HOLD_RENEW, api.DEFINITION_RESTORE_FOLLOW),  # change nothing that lasts
+    api.HOLD_START,  # once for each hold
     api.SERVICE_VERIFY,  # only watches
     *(api.RECREATION_CONTINUE, api.RECREATION_START),  # these four do only what is missing
     *(api.RECREATION_DEFINITION, api.RECREATION_RESTORE),

@@ -23,7 +23,7 @@ from shoal.model.api.volume_transfer import (
 )
 from shoal.model.services.dockerenv import with_users
 from tests.unit.shoal.cli.following.scripted_manager import Lines
-from tests.unit.shoal.cli.following.waiting_commands import M1, ROLLOUT, W1, Row
+from tests.unit.shoal.cli.following.waiting_commands import M1, ROLLOUT, W1, Row, restores
 
 
 def _places(node: str) -> tuple[list[VolumePlace], ...]:
@@ -41,6 +41,7 @@ def held(node: str) -> dict[Route, object]:
         api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
         api.SERVICE_VERIFY: ROLLOUT,
         api.HOLD_CREATE: hold,
+        api.HOLD_START: [],
         api.VOLUME_MOVE_PASS: Lines([MoveEvent(), MoveEvent(is_done=True, token="t")]),
         api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
         **dict.fromkeys((api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
@@ -74,6 +75,17 @@ VOLUMES = [
     Row("volume backup data data.backup --stop", api.HOLD_CREATE, held("w1")),
     Row("volume restore data saved.backup", api.HOLD_CREATE, held("w1"), "Restored volume"),
     Row("volume restore data saved.backup --force -y", api.HOLD_CREATE, REPLACE, "Restored"),
+    Row(
+        "volume restore data saved.backup --node w1",
+        api.HOLD_CREATE,
+        held("w1")
+        | {
+            api.HOLD_START: list(restores("running")),
+            api.APP_RESTORE_STATUS: restores("running", "done"),
+            docker.NODE_INSPECT: W1,
+        },
+        "Restored volume",
+    ),
     _replicated("volume replicate data", api.REPLICATED_VOLUME_CONVERT, "is replicated on w1"),
     _replicated("volume move data --to w1", api.REPLICATED_VOLUME_MOVE, "Moved data"),
     _replicated("volume promote data --node w1 -y", api.REPLICATED_VOLUME_PROMOTE, "now use"),
