@@ -32,7 +32,7 @@ class SlowManager:
         )
         return [place]
 
-    async def send(self, *_: object) -> None:
+    async def send(self, *_: object, query=None) -> None:
         return
 
     def _is_done(self) -> bool:
