@@ -48,7 +48,7 @@ def _overlaps(story: Story) -> Iterator[str]:
             continue
         if story.is_last(command):
             yield "judged"
-        elif story.changes(command.began, command.ended)[-1] is not command:
+        elif story.rivals(command, command.ended)[-1] is not command:
             yield "overtaken by a later command"
         else:
             yield "excused by a fault or a closed node"

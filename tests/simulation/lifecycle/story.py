@@ -96,7 +96,7 @@ class Command:
     def is_refused(self) -> bool:
         """Whether it has failed with a clear answer, and before its first step."""
         has_begun = self.is_unanswered or self.lines
-        return self.exit_code == 1 and not has_begun and self.says("wait for it|is being")
+        return self.exit_code == 1 and not has_begun and self.says("wait for it|try again")
 
     def notices(self, until: float = inf) -> list[str]:
         return [line.text for line in self.lines if not line.subject and line.at <= until]
@@ -151,6 +151,11 @@ class Story:
         """Return the commands that may change something and run at some time in a period."""
         running = (c for c in self.commands if c.began <= until and c.ended >= since)
         return [command for command in running if command.verb not in ("status", "backup")]
+
+    def rivals(self, command: Command, until: float) -> list[Command]:
+        """Return a command and the changes that run beside it, except refused ones."""
+        running = self.changes(command.began, until)
+        return [other for other in running if other is command or not other.is_refused]
 
     def is_alone(self, command: Command, afterwards: float = 0.0) -> bool:
         return self.changes(command.began, command.ended + afterwards) == [command]
@@ -258,23 +263,26 @@ class Story:
         is_whole = not (closed and self.lacks_node(*period)) and not self.has_broken_node(
             *period
         )
-        *earlier, last = self.changes(*period)
+        *earlier, last = self.rivals(command, period[1])
         return is_whole and last is command and not any(c.says("^Retrying") for c in earlier)
 
     def is_last(self, command: Command, afterwards: float = 0.0) -> bool:
         """Whether a command answers for the app, whatever came before it."""
         until = command.ended + afterwards
-        if until > self.ended or self.changes(command.began, until)[-1] is not command:
+        if until > self.ended or self.rivals(command, until)[-1] is not command:
             return False
         period = command.began, until
         is_whole = not self.has_broken_node(*period) and not self.lacks_node(*period)
         return is_whole and self.has_last_word(command)
 
     def meets_swap(self, command: Command) -> bool:
-        """Whether a command is refused while a rollback replaces the data."""
+        """Whether a command is refused while a rollback or a move is at work on the data."""
         running = self.changes(command.began, command.ended)
-        swaps = [c for c in running if "--with-data" in c.flags and c is not command]
-        return bool(swaps) and command.says(r"data\b.*wait|other data")
+        others = [other for other in running if other is not command]
+        if any(other.verb == MOVE for other in others) and command.says("copies volume"):
+            return True
+        has_swap = any("--with-data" in other.flags for other in others)
+        return has_swap and command.says("is replacing the data")
 
     def meets_restore(self, command: Command) -> bool:
         """Whether a command is refused while a restore is at work, or a restore by a deploy."""

@@ -299,7 +299,7 @@ def _without_successor(story: Story, run: Run) -> Iterator[Failure]:
 def _stays_down(story: Story, command: Command) -> Iterator[Failure]:
     """After a failed deploy the old release works again, or the command says otherwise."""
     until = command.ended + REPAIR
-    if command.exit_code != 1 or not story.is_last(command, REPAIR):
+    if command.exit_code != 1 or command.is_refused or not story.is_last(command, REPAIR):
         return
     first = story.first_of_overlap(command)
     for url in filter(lambda url: story.worked_before(first, url), story.urls()):
