@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator
 from itertools import combinations
+from math import inf
 
 from tests.simulation.lifecycle.project import COMPLETED, HEALTHY
 from tests.simulation.lifecycle.story import (
@@ -148,6 +149,7 @@ def _meets(run: Run, condition: str, time: float) -> bool:
 
 def _emptied_databases(story: Story) -> Iterator[Failure]:
     """After exit 0, a migration that a service awaits has run on the present data."""
+    works = [work for _, work in story.works()]
     for command in story.commands_of("deploy"):
         if command.exit_code != 0 or command.is_held or not story.is_last(command):
             continue
@@ -157,7 +159,9 @@ def _emptied_databases(story: Story) -> Iterator[Failure]:
             for volume in story.volumes:
                 is_new = began <= volume.created <= command.ended and volume.restored is None
                 is_its = volume.name.endswith(f"_{file[job.database].volume}")
-                if is_new and is_its and not volume.schema_at(command.ended):
+                # A simulated job outlives its database, and exits with 0. A real one fails.
+                is_older = any(w.began < volume.created < w.finished < inf for w in works)
+                if is_new and is_its and not is_older and not volume.schema_at(command.ended):
                     sentence = f"`{command}` exited with 0, and left {volume.name} unmigrated"
                     yield Failure(4, "no-migration-on-empty-data", command.ended, sentence)
 
