@@ -56,7 +56,6 @@ OTHERS = {
         "api/live/drain_forecast.py:drain_forecast",
         "api/live/label_forecast.py:label_warnings",
         "apps/plan/steps.py:refreshed",
-        "apps/rollout/record_writer.py:apply",
         "apps/services/shared_objects.py:network_changes",
         "backup/definitions/intent.py:fitted",
         "backup/cluster_restore/new_source.py:reading_from",
