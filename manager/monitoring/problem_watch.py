@@ -187,6 +187,7 @@ class ProblemWatch:
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,
                 loop_starts=self._loops.starts,
+                crashes=self._loops.crashes,
                 root_expiry=root_expiry(self._view.cluster()),
                 certificates=self._certificates,
                 routes=self._routes,

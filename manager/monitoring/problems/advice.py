@@ -5,10 +5,10 @@ from itertools import chain, islice
 from shlex import quote
 
 from manager.monitoring.problems.causes import Cause, memory_limit
+from manager.monitoring.problems.last_changes import RECENT
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
-from manager.monitoring.problems.ways_back import RECENT
 from manager.orchestration.restarts.unhealthy_members import is_member
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks, constraints_of
 from manager.orchestration.tasks.readiness import PAUSED, update_state

@@ -130,7 +130,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]
-    problems = with_new_values(view, with_ways_back(view, problems, facts.now))
+    problems = with_new_values(view, with_ways_back(view, problems, facts), facts)
     problems = with_failed_updates(view, problems)
     problems = with_git_problems(view, facts, problems)
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))

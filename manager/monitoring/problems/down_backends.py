@@ -45,6 +45,12 @@ def absent_backends(view: View, problem: Problem) -> list[DownBackend]:
     return [found for own in clients for found in down_backends(view, own) if found.is_absent]
 
 
+def lacks_backend(view: View, problem: Problem) -> bool:
+    """Whether an absent backend explains a problem, so that no change of the app does."""
+    is_of_program = problem.kind in OF_PROGRAMS or problem.id.startswith("requests/")
+    return is_of_program and bool(absent_backends(view, problem))
+
+
 def with_absent_backends(view: View, problem: Problem) -> Problem:
     """Name them in the problem of a program that fails, and put their fixes first."""
     if problem.kind not in OF_PROGRAMS or not (backends := absent_backends(view, problem)):

@@ -74,6 +74,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
     loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)
+    crashes: Mapping[ServiceID, Sequence[datetime]] = field(default_factory=dict)
     floating_ip: FloatingIPStatus = FloatingIPStatus()
     root_expiry: datetime | None = None
     certificates: Sequence[CertificateStatus] = ()

@@ -1,7 +1,7 @@
 """Puts an app's rollback first among the fixes of a problem that began with a release. Pure."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 from functools import cache, partial
 from shlex import join
 from typing import NamedTuple
@@ -12,11 +12,12 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.migration_risk import may_have_migrated
 from manager.apps.history.releases import History, is_of_settings
 from manager.apps.history.version_backups import backups_of
-from manager.monitoring.problems.down_backends import absent_backends
+from manager.monitoring.problems.down_backends import lacks_backend
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.last_changes import RECENT, LastChanges
 from manager.monitoring.problems.wording import sentences
 from manager.orchestration.restarts.unhealthy_members import is_member
 from manager.state.lifecycle.begun_migrations import has_no_time_limit
-from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.service_steps import ServiceSteps
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
@@ -37,8 +38,6 @@ from shoal.model.services.resources import reservations_of
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stored_causes import Why, parse_cause
 
-RECENT = timedelta(hours=1)
-"""A problem that begins within this time after a release may be caused by it."""
 _OF_WHOLE_APP = (PARTLY_UPDATED, KEPT_NETWORKS)
 _OF_SERVICES = ("service/", "image/", "registry/", "port/", "route/", "closed-port/")
 _OF_REQUESTS = "requests/"
@@ -78,7 +77,7 @@ class _Release(NamedTuple):
         return {name for name in (*running, *earlier) if running.get(name) != earlier.get(name)}
 
 
-def with_ways_back(view: View, problems: Iterable[Problem], now: datetime) -> list[Problem]:
+def with_ways_back(view: View, problems: Iterable[Problem], facts: Facts) -> list[Problem]:
     """Add the rollbacks. Each names its version, so that repeating it changes nothing."""
     release_of = cache(partial(_release, view))
 
@@ -86,8 +85,8 @@ def with_ways_back(view: View, problems: Iterable[Problem], now: datetime) -> li
         services = filter(None, map(view.service_named, problem.services))
         apps = sorted({ServiceSteps(view, service.spec).app for service in services} - {""})
         for release in filter(None, map(release_of, apps)):
-            if _is_cause(view, release, problem, now):
-                yield from _rollbacks(view, release, now)
+            if blamed := _blamed(view, release, problem, facts):
+                yield from _rollbacks(view, blamed, facts.now)
 
     return [
         replace(problem, actions=(*ways_back(problem), *problem.actions))
@@ -106,7 +105,7 @@ def _may_be_of_release(view: View, problem: Problem) -> bool:
         return False
     if task is not None and parse_cause(task.status.err).kind is Why.VOLUME_HELD:
         return False
-    if problem.id.startswith(_OF_REQUESTS) and absent_backends(view, problem):
+    if lacks_backend(view, problem):
         return False
     is_of_app = problem.id.startswith((*_OF_WHOLE_APP, *_OF_SERVICES, _OF_REQUESTS))
     return is_of_app and problem.kind not in _NOT_OF_RELEASE
@@ -134,7 +133,38 @@ def _release(view: View, app: str) -> _Release | None:
     return _Release(history, new, old)
 
 
-def _is_cause(view: View, release: _Release, problem: Problem, now: datetime) -> bool:
+def _blamed(view: View, release: _Release, problem: Problem, facts: Facts) -> _Release | None:
+    """Return the release that has caused a problem, with the version to go back to."""
+    if problem.id.startswith(_OF_WHOLE_APP) or problem.kind in _DECIDING_PARTS:
+        return release if _is_cause(release, problem, facts.now) else None
+    history, new = release.history, release.new
+    changes = LastChanges(view, history, problem, facts)
+    if changes.bad_value() is not None:
+        return None
+    is_touched = not release.changed.isdisjoint(changes.names)
+    if new.restores or (problem.id.startswith(_OF_REQUESTS) and not is_touched):
+        is_suspect = is_touched or problem.id.startswith(_OF_REQUESTS)
+        is_cause = is_suspect and _began_with(release, problem.since or facts.now)
+        return release if is_cause else None
+    running = history.release_of(history.live)
+    if not is_touched:  # an earlier release has changed them last
+        numbers = (running.get(name, 0) for name in changes.names)
+        if (last := history.numbered(max(numbers, default=0))) is None:
+            return None
+        new = last
+    earlier = (
+        version
+        for version in reversed(history.worked())
+        if version.number < new.number
+        if any(history.release(version).get(n) != running.get(n) for n in changes.names)
+    )
+    if (best := changes.best_of(earlier)) is None:
+        return None
+    blamed = _Release(history, new, best)
+    return blamed if _began_with(blamed, problem.since or facts.now) else None
+
+
+def _is_cause(release: _Release, problem: Problem, now: datetime) -> bool:
     history, changed = release.history, release.changed
     if problem.id.startswith(_OF_WHOLE_APP):
         # An edit that has ended a deploy is deployed itself, and still leaves services behind.
@@ -143,15 +173,11 @@ def _is_cause(view: View, release: _Release, problem: Problem, now: datetime) ->
     if not _began_with(release, problem.since or now):
         return False
     own = [name for name in problem.services if name in history.live]
-    if (part := _DECIDING_PARTS.get(problem.kind)) is not None:
-        return any(
-            (old := release.old.services.get(name)) is None
-            or part(old) != part(history.live[name])
-            for name in changed.intersection(own)
-        )
-    waits = stored_dependencies(view, history.app)
-    needed = (other for name in own for other in all_dependencies(waits, name))
-    return problem.id.startswith(_OF_REQUESTS) or not changed.isdisjoint((*own, *needed))
+    part = _DECIDING_PARTS[problem.kind]
+    return any(
+        (old := release.old.services.get(name)) is None or part(old) != part(history.live[name])
+        for name in changed.intersection(own)
+    )
 
 
 def _began_with(release: _Release, since: datetime) -> bool:
@@ -182,10 +208,14 @@ def _rollbacks(view: View, release: _Release, now: datetime) -> Iterator[Action]
     again = f"Correct the project too, or the next deploy brings version {new.number} back"
     if view.keyed(GitBranch, app):
         again = "Revert the commit too, or the next deploy from git brings it back"
+    between = (v for v in history.worked() if old.number < v.number)
+    releases = {tuple(history.release(version).items()) for version in (old, new, *between)}
+    further = f"Version {old.number} is the last one with which the service is known to work"
+    further += ". The rollback undoes all later releases of the app"
     yield Action(
         label=f"Roll back to version {old.number}",
         command=join(("shoal", "rollback", app, str(old.number))),
-        note=sentences(data * is_migrated, again),
+        note=sentences(further * (len(releases) > 2), data * is_migrated, again),
         link=f"/stacks/{app}/versions?to={old.number}",
     )
     if is_migrated and (backups := backups_of(view, history, old, now)):

@@ -184,6 +184,8 @@ class User(Reader):
                 return Behaviour(prepare_error=Why.NO_IMAGE_BECAUSE(image, refusal).text)
             case "hungry" if task.resources.limits.memory_bytes < 100 << 20:
                 return Behaviour(runs=1, exit_code=137, exit_cause=Why.OUT_OF_MEMORY().text)
+            case "picky" if "MODE=typo" in task.container.env:
+                return _IMAGES["later"]
             case "vault" if (
                 b"wrong" in self._secrets_of(task) or "PIN=wrong" in task.container.env
             ):
