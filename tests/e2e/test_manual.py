@@ -29,7 +29,8 @@ from tests.polling import eventually
 from tests.servers.git_server import git_server
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+# One page waits up to five minutes for a scheduled backup.
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 SEQUENCES = find_sequences(ROOT / "docs")
 INSTALL = ROOT / "docs" / "guides" / "install.md"
