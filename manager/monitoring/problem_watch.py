@@ -18,6 +18,7 @@ from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
 from manager.monitoring.crash_loops import CrashLoops
+from manager.monitoring.disk_surveys import DiskSurveys
 from manager.monitoring.firewall_findings import FirewallFindings
 from manager.monitoring.host_usages import HostUsages
 from manager.monitoring.other_managers import ask_other_managers
@@ -32,7 +33,7 @@ from manager.state.serving import is_wanted_and_running
 from manager.state.view import is_lost
 from manager.store.kv import NoSpace
 from shoal.common.clock import Clock, monotonic
-from shoal.common.engine_http.callers import caller_sees, current_caller
+from shoal.common.engine_http.callers import caller_apps, caller_sees, current_caller
 from shoal.model.api.problems import OF_GIT, Problem
 from shoal.model.errors import Unavailable
 from shoal.model.git.sources import GitBranch
@@ -74,6 +75,7 @@ class ProblemWatch:
         self._clock = clock
         self._outputs = TaskOutputs(agents, eager=eager)
         self._firewalls = FirewallFindings(self._view, partial(agent_http.get, agents))
+        self._disks = DiskSurveys(partial(agent_http.get, agents))
         self._loops = CrashLoops(operations.audit)
         self._partial = PartialApps(self._view)
         # Held during a diagnosis, so that a second caller reuses the result.
@@ -172,6 +174,8 @@ class ProblemWatch:
             )
             await self._loops.update(suspects, now)
             await self._firewalls.update(self.hosts.usages, answering)
+            if not caller_apps():  # they name the volumes of other apps
+                await self._disks.update(self.hosts.usages, answering)
             facts = Facts(
                 now=now,
                 eager=self._is_eager,
@@ -184,6 +188,7 @@ class ProblemWatch:
                 usages=dict(self.hosts.usages),
                 clock_problems=self._operations.clock_reports.current(),
                 firewalls=self._firewalls.found,
+                disks=self._disks.found,
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,
                 loop_starts=self._loops.starts,

@@ -44,6 +44,7 @@ SHARED_MODULES = (
     "shoal.model.api.quorum",
     "shoal.model.api.reboots",
     "shoal.model.api.self_test",
+    "shoal.model.api.usage",
     "shoal.model.api.volume_moves",
     "shoal.model.api.volume_transfer",
     "shoal.model.apps.files.replacements",

@@ -162,18 +162,16 @@ async def half(owner: Owner):
     await owner.type("shoal secret set pin --app half", "wrong", may_fail=True)
 
 
-@row(Kind.BACKUP_FAILED, "backup/app/{app}", "shoal app backup --app notes")
+@row(Kind.BACKUP_FAILED, "backup/destination", "accept it, and start new backups")
 async def notes(owner: Owner):
     owner.project["volumes"] = {"data": {}}
     await owner.deploy(web=shell(f"echo note >/data/note; {IDLE}", volumes=["data:/data"]))
-    place, aside = owner.directory / "backups", owner.directory / "unmounted"
+    place = owner.directory / "backups"
     await owner.type(f"shoal backup schedule @yearly --to {place} --volumes notes")
     await owner.type("shoal app backup notes")
-    place.rename(aside)
-    place.touch()
-    await owner.type("shoal app backup notes", may_fail=True)
-    place.unlink()
-    aside.rename(place)
+    place.rename(owner.directory / "lost")
+    place.mkdir()
+    await owner.type("shoal backup now", may_fail=True)
 
 
 @pytest.fixture(scope="module")

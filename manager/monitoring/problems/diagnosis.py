@@ -17,11 +17,13 @@ from manager.monitoring.problems import (
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.alert_channels import failing_channels
 from manager.monitoring.problems.autoscaling import services_at_max
+from manager.monitoring.problems.backup_destination import refusal
 from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.container_data import data_outside_volumes
 from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.monitoring.problems.cron_runs import blocked_cron_jobs
 from manager.monitoring.problems.crowded_services import crowded_services
+from manager.monitoring.problems.disk_contents import with_contents
 from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.down_backends import with_absent_backends
@@ -100,7 +102,9 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         ),
         *shutdowns.planned_outages(view, quorum, planned, by_host, facts),
         *(
-            hosts.filling_disk(view, node, usage, by_host[node.id])
+            with_contents(
+                view, hosts.filling_disk(view, node, usage, by_host[node.id]), node, facts
+            )
             for node, usage in filling.values()
         ),
         *reported_problems(view, facts),
@@ -178,11 +182,18 @@ def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
 
 
 def _of_backups(view: View, facts: Facts) -> Iterator[Problem]:
-    yield from cluster.backup_problems(view, facts)
-    yield from volume_backups.backup_risks(view, facts)
-    yield from failed_restores(view)
-    yield from image_backups.image_backup_problems(view)
-    yield from definition_backups.definition_backup_problems(view)
+    explained = frozenset[str]()
+    if (refused := refusal(view, facts.now)) is not None:
+        explained = refused.explained
+        yield refused.problem
+    problems = (
+        *cluster.backup_problems(view, facts),
+        *volume_backups.backup_risks(view, facts, explained),
+        *failed_restores(view),
+        *image_backups.image_backup_problems(view),
+        *definition_backups.definition_backup_problems(view),
+    )
+    yield from (problem for problem in problems if problem.id not in explained)
 
 
 def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]:

@@ -8,6 +8,7 @@ from msgspec import Struct, field
 from shoal.model.api.host_problems import HostProblem
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.node_checks.ingress_checks import FirewallFinding
+from shoal.model.api.usage import HostDisk
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
@@ -71,6 +72,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     usages: Mapping[NodeID, HostUsage] = field(default_factory=dict)
     clock_problems: Mapping[NodeID, Sequence[HostProblem]] = field(default_factory=dict)
     firewalls: Mapping[NodeID, Sequence[FirewallFinding]] = field(default_factory=dict)
+    disks: Mapping[NodeID, HostDisk] = field(default_factory=dict)
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
     loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)

@@ -1,7 +1,7 @@
 """Volumes without a good backup, and the restore of those whose node is lost."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote
@@ -71,14 +71,14 @@ class RestoreAdvice(NamedTuple):
     actions: tuple[Action, ...]
 
 
-def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
+def backup_risks(view: View, facts: Facts, explained: Container[str] = ()) -> Iterator[Problem]:
     """Yield the problems of data without backups, of bad backups, and of old passphrases."""
     by_state = defaultdict[BackupState, list[VolumeBackup]](list)
     by_app = defaultdict[str, list[VolumeBackup]](list)
     for volume in all_volumes(view):
         if not is_lost(view.node(volume.node_id)):  # that node's problem covers it
             status = volume_status(view, volume, facts.now)
-            if status.awaits_take_over:  # that is one problem
+            if status.awaits_take_over or volume.key in explained:  # each is one problem
                 continue
             group = by_app[volume.app] if status.state in _TITLES else by_state[status.state]
             group.append(status)

@@ -24,6 +24,8 @@ def judge_backup(status: BackupStatus) -> Finding:
             "backups are paused until this cluster takes over",
             f"if the old cluster is gone, run `{TAKE_OVER_COMMAND}`",
         )
+    if status.overdue and status.error:
+        return warning(status.overdue, "`shoal status` has the fix")
     if status.overdue:
         command = "now" if status.schedule is not None else "FILE"
         return warning(status.overdue, f"take one: `shoal backup {command}`")

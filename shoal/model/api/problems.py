@@ -126,7 +126,8 @@ class ProblemKind(StrEnum):
     damaged or paused; a [passphrase change](docs/reference/backups.md#change-the-passphrase) is
     unconfirmed; or [images](docs/reference/backups.md#images-that-no-registry-has) cannot be
     backed up or fetched. Or a backup, restore or move has [made no
-    progress](docs/reference/backups.md#progress-and-stalls) for a minute.
+    progress](docs/reference/backups.md#progress-and-stalls) for a minute. Or the destination
+    refuses backups, also those of the cluster.
     """
     BACKUP_MISSING = "backup-missing"
     """An app's volume has no backup schedule or no backup yet, or an app writes to a host path.

@@ -64,10 +64,10 @@ def test_failed_backup_is_retried(
     place.touch()
     now = [*cluster.shoal, "-H", cluster.hosts["m1"]["docker_host"], "backup", "now"]
     assert subprocess.run(now, check=False).returncode != 0
-    problem = screen.await_problem("A backup is overdue")
+    problem = screen.await_problem("The backup destination")
     place.unlink()
     unmounted.rename(place)
-    screen.press(problem, "Back up now")
+    screen.press(problem, "After the fix, back up without waiting")
     expect(problem).to_have_count(0)
     eventually(lambda: set(place.glob("*.backup")) - earlier, bool)
 

@@ -9,7 +9,9 @@ from manager.backup.cluster import status
 from manager.backup.due import Job
 from shoal.model.api.problems import ProblemKind as Kind
 from shoal.model.api.routes.shoal_routes import HOST_PATHS, JOB_BACK_UP, JOB_SWAP
-from shoal.model.errors import Unavailable
+from shoal.model.api.routes.usage_routes import HOST_DISK
+from shoal.model.api.usage import IN_USE, Capacity, HostDisk, Size, VolumeSize
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.problems.stalled_copies import stall_problem
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.volumes.container_data import ContainerData, FoundData
@@ -98,6 +100,34 @@ async def cluster_backup_that_has_failed(user: User):
     user.world.outside.storage_error = Unavailable("the storage does not answer")
     await user.type("shoal backup now", may_fail=True)
     user.world.outside.storage_error = None
+
+
+@row(
+    Kind.BACKUP_FAILED,
+    "backup/destination",
+    "Mount it writable",
+    person="Only a person repairs a file system.",
+)
+async def destination_that_is_read_only(user: User):
+    await user.type(f"{SCHEDULE} --no-volumes", PASSPHRASE)
+    outside = user.world.outside
+    outside.storage_error = FailedPrecondition("cannot write /backups/a: Read-only file system")
+    await user.type("shoal backup now", may_fail=True)
+    return lambda: setattr(outside, "storage_error", None)
+
+
+@row(
+    Kind.DISK_FILLING,
+    "disk/",
+    "Find what fills shop_data",
+    person="Only its owner knows which data of a volume may go.",
+)
+async def volume_that_fills_a_disk(user: User):
+    volume = VolumeSize(name="shop_data", state=IN_USE, size=Size(bytes=90 << 30))
+    disk = HostDisk(disk=Capacity(used=99 << 30, total=100 << 30), volumes=(volume,))
+    user.routes[HOST_DISK.path()] = lambda _: (200, disk)
+    user.report("n2", free_disk_bytes=1 << 30)
+    return user.usages.clear
 
 
 @row(Kind.BACKUP_FAILED, "stalled-copy/", "shoal restart")

@@ -145,6 +145,7 @@ class User(Reader):
             "shoal cluster log-driver",
             "shoal cluster upgrade",
             "swarm ca",
+            "du -xah",
         )
         return not any(words in command for words in lacking)
 

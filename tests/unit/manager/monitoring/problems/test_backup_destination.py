@@ -1,0 +1,139 @@
+"""A destination that refuses backups is one problem, whose first advice is its fix."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from manager.state.keyed_changes import edit
+from shoal.model.backups.app_definitions import DefinitionBackup
+from shoal.model.backups.image_backups import ImageBackup
+from shoal.model.changes import Update
+from shoal.model.cluster_backups import (
+    SCHEDULED,
+    BackupSchedule,
+    Destination,
+    LastBackup,
+    ScheduleSpec,
+)
+from shoal.model.errors import FailedPrecondition
+from tests.builders import at
+from tests.unit.manager.backup.backed_up_apps import app_with, simulated
+from tests.unit.manager.monitoring.problems.test_diagnosis import problems
+
+DIRECTORY = Destination(location="/backups")
+BUCKET = Destination(location="s3://b/shoal", endpoint="https://S3.test/", region="eu", ca="x")
+S3 = "s3://b/shoal/file at https://s3.test: "
+READ_ONLY = "cannot write /backups/volumes/x/locks/1: Read-only file system"
+NEW_KEYS = (
+    "AWS_SECRET_ACCESS_KEY, and store them: shoal backup schedule --to s3://b/shoal"
+    " --s3-endpoint https://S3.test/ --s3-region eu --s3-ca FILE"
+)
+
+
+def failed(destination: Destination, error: str) -> BackupSchedule:
+    spec = ScheduleSpec(cron="@daily", destination=destination, keep=14)
+    identity = BackupSchedule.id_for(SCHEDULED)
+    return BackupSchedule(id=identity, spec=spec, sealed=b"", due_at=at(0), error=error)
+
+
+@pytest.mark.parametrize(
+    ("destination", "error", "title", "first"),
+    [
+        (BUCKET, f"{S3}InvalidAccessKeyId: No such key", "rejects the keys", NEW_KEYS),
+        (BUCKET, f"{S3}ExpiredToken: It has expired", "rejects the keys", NEW_KEYS),
+        (BUCKET, f"{S3}AccessDenied: Access Denied", "denies access", "put, get, list"),
+        (BUCKET, f"{S3}AccessDenied: storage cap exceeded", "is full", "Raise the bucket's"),
+        (BUCKET, f"{S3}XMinioStorageFull: no room", "is full", "Raise the bucket's"),
+        (BUCKET, f"{S3}NoSuchBucket: gone", "does not exist", "Create the bucket"),
+        (BUCKET, f"{S3}RequestTimeTooSkewed: late", "time", "Set the clock"),
+        (BUCKET, f"{S3}PermanentRedirect: there", "region", "--s3-region REGION"),
+        (BUCKET, f"{S3}InternalError: oops", "does not work", "Check the S3 store"),
+        (BUCKET, "https://s3.test: x509: expired", "certificate", "--s3-ca FILE"),
+        (BUCKET, "https://s3.test: it did not respond", "does not work", "Check the S3 store"),
+        (DIRECTORY, READ_ONLY, "is read-only", "Mount it writable"),
+        (DIRECTORY, "cannot write /backups/a: No space left on device", "is full", "Free"),
+        (DIRECTORY, "cannot write /backups/a: Disk quota exceeded", "is full", "Free"),
+        (DIRECTORY, "cannot list /backups: Permission denied", "denies access", "Let root"),
+        (DIRECTORY, "cannot write /backups/a: Not a directory", "does not work", "Check"),
+        (
+            DIRECTORY,
+            "nothing was written to /backups, because /backups is not mounted on m1: mount it",
+            "is not mounted",
+            "Mount its disk or share",
+        ),
+        (
+            DIRECTORY,
+            "nothing was written to /backups on m1, because it does not hold the earlier",
+            "has lost the earlier backups",
+            "shoal backup schedule --to /backups",
+        ),
+    ],
+)
+def test_first_advice_fits_the_refusal(destination, error, title, first) -> None:
+    images = ImageBackup(id=ImageBackup.id_for(SCHEDULED), error=f"shop: {error}")
+    (problem,) = problems(failed(destination, error), images)
+    assert problem.id == "backup/destination"
+    assert title in problem.title
+    assert error in problem.reason
+    assert first in problem.actions[0].lines[0]
+
+
+@pytest.mark.parametrize(
+    ("destination", "error"),
+    [
+        (DIRECTORY, "the store has no leader"),
+        (DIRECTORY, "cannot write /backups-old/a: No space left on device"),
+        (DIRECTORY, "cannot read /backups/volumes/a/index/1: Input/output error"),
+        (BUCKET, f"{S3}NoSuchKey"),
+        (BUCKET, "s3://other/file at https://s3.test: InvalidAccessKeyId"),
+        (BUCKET, "https://registry.test: it did not respond"),
+    ],
+)
+def test_other_error_does_not_blame_the_destination(destination, error) -> None:
+    assert [problem.id for problem in problems(failed(destination, error))] == ["backup"]
+
+
+async def refuse_writes(apps) -> None:
+    for app in ("shop", "blog", "wiki"):
+        await apps.deploy(app_with("data"), app)
+    apps.disks.errors = dict.fromkeys(("shop_data", "blog_data"), FailedPrecondition(READ_ONLY))
+    apps.disks.failing.add("wiki_data")
+    await apps.schedule(cron="@yearly")
+    (schedule,) = apps.memory.all_keyed(BackupSchedule)
+    await apps.manager.write(Update(replace(schedule, error=READ_ONLY)))
+    changes = edit(
+        apps.memory,
+        DefinitionBackup,
+        "shop",
+        apps.now(),
+        app="shop",
+        error=READ_ONLY,
+        checked_at=apps.now(),
+    )
+    await apps.manager.write(*changes)
+
+
+@simulated
+async def test_all_backups_that_it_refuses_are_one_problem(apps) -> None:
+    await refuse_writes(apps)
+    await asyncio.sleep(100)  # a new volume no longer joins the first run, and waits
+    await apps.deploy(app_with("data"), "new")
+    found = apps.problems()
+    assert set(found) - {"managers"} == {"backup/destination", "backup/app/wiki"}
+    problem = found["backup/destination"]
+    assert problem.services == ("blog_data", "new_data", "shop_data")
+    assert "the cluster" in problem.reason
+    assert "volumes blog_data, new_data and shop_data" in problem.reason
+    assert problem.actions[-1].command == "shoal backup now"
+
+
+@simulated
+async def test_backup_comes_first_once_the_destination_has_taken_another(apps) -> None:
+    await refuse_writes(apps)
+    await asyncio.sleep(1)
+    (schedule,) = apps.memory.all_keyed(BackupSchedule)
+    saved = edit(apps.memory, LastBackup, SCHEDULED, apps.now(), root_ca="")
+    await apps.manager.write(Update(replace(schedule, error="")), *saved)
+    (action,) = apps.problems()["backup/destination"].actions
+    assert action.command == "shoal backup now"
