@@ -13,8 +13,9 @@ from shoal.model.api.usage import HostDisk
 from shoal.model.ids import NodeID
 
 _ANSWER_SECONDS = 4.0
-_FRESH_SECONDS, _UNFINISHED_SECONDS = 600.0, 60.0
+_FRESH_SECONDS, _SHORT_SECONDS = 600.0, 60.0
 """Each request makes a node read all its directories."""
+_LARGE_CHANGE = 0.01
 _MAX_NODES = 8
 
 
@@ -23,7 +24,7 @@ class DiskSurveys:
 
     def __init__(self, ask: AskAgent) -> None:
         self._queries = NodeQueries(ask, _ANSWER_SECONDS)
-        self._due_at: dict[NodeID, float] = {}
+        self._asked_at: dict[NodeID, float] = {}
         self.found: Mapping[NodeID, HostDisk] = {}
 
     async def update(
@@ -35,15 +36,21 @@ class DiskSurveys:
             sorted(node for node in full if node in answering)[:_MAX_NODES],
             monotonic(),
         )
-        due_at = {node: self._due_at.get(node, -math.inf) for node in nodes}
+        asked_at = {node: self._asked_at.get(node, -math.inf) for node in nodes}
         found = {node: self.found[node] for node in nodes if node in self.found}
-        if due := [node for node in nodes if due_at[node] <= now]:
+        due = [n for n in nodes if now - asked_at[n] >= _lifetime(found.get(n), usages[n])]
+        if due:
             answers = await run_by_key(
                 (node, self._queries.read_or_none(node, HOST_DISK.path(), HostDisk))
                 for node in due
             )
-            for node, disk in answers.items():
-                is_complete = disk is not None and not disk.is_measuring
-                due_at[node] = now + (_FRESH_SECONDS if is_complete else _UNFINISHED_SECONDS)
-                found |= {node: disk} if disk is not None else {}
-        self._due_at, self.found = due_at, found
+            found |= {node: disk for node, disk in answers.items() if disk is not None}
+        self._asked_at, self.found = asked_at | dict.fromkeys(due, now), found
+
+
+def _lifetime(disk: HostDisk | None, usage: HostUsage) -> float:
+    """Return for how many seconds a node's last answer serves."""
+    if disk is None or disk.is_measuring:
+        return _SHORT_SECONDS
+    change = abs(usage.disk_bytes - usage.free_disk_bytes - disk.disk.used)
+    return _SHORT_SECONDS if change >= _LARGE_CHANGE * usage.disk_bytes else _FRESH_SECONDS
