@@ -129,6 +129,13 @@ class Why(Enum):
     STEP_WAITS = "for {detail}"
     NOT_PROMOTED = "{subject} was not promoted"
     UNANSWERED = "{subject} does not respond, and was not rolled back{detail}"
+    # The error of a backup, whose `subject` begins with the destination.
+    DESTINATION_EMPTIED = (
+        "nothing was written to {subject}, because it does not hold the earlier backups:"
+        " {detail}"
+    )
+    DESTINATION_NOT_MOUNTED = "nothing was written to {subject}, because {detail}"
+    OTHER_DESTINATION = "{subject} does not hold the earlier volume backups {detail}"
     # The error of a name in a DNS zone.
     FOREIGN_RECORDS = "{subject}. To replace its records, run `{detail}`"
     # In any of these fields.

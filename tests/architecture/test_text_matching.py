@@ -31,6 +31,7 @@ ADAPTERS = {
     "shoal/common/engine_http/body.py": "msgspec",
     "manager/monitoring/problems/causes.py:_image": "registries",
     "manager/monitoring/problems/causes.py:_is_disk_full": "the kernel, and a task's program",
+    "manager/monitoring/problems/destination_faults.py": "S3 stores, and the kernel",
     "manager/store/etcd.py": "etcd",
     "shoal/cli/build/progress.py:_state": "BuildKit",
     "shoal/cli/git_job/fetch.py": "git",

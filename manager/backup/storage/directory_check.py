@@ -21,6 +21,7 @@ from shoal.common.linux.mountinfo import mounts, unescaped_path
 from shoal.model.backups.known_directories import KnownDirectory
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination
 from shoal.model.errors import FailedPrecondition
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -55,15 +56,12 @@ async def check_directory(
         needed = await run_in_dedicated_thread(partial(_in_fstab, location))
     mounted = await run_in_dedicated_thread(partial(_mounted_above, location))
     if needed and max(needed, key=len) not in mounted:
-        raise FailedPrecondition(
-            f"nothing was written to {location}, because {max(needed, key=len)} is not mounted"
-            f" on {host}: mount it. {how_to_accept(location)}"
-        )
+        detail = f"{max(needed, key=len)} is not mounted on {host}: mount it"
+        cause = Why.DESTINATION_NOT_MOUNTED(location, f"{detail}. {how_to_accept(location)}")
+        raise FailedPrecondition(cause.text)
     if (host in known or host == writer) and not await _has_backups(view, storage):
-        raise FailedPrecondition(
-            f"nothing was written to {location} on {host}, because it does not hold the earlier"
-            f" backups: check that its disk or share is mounted. {how_to_accept(location)}"
-        )
+        advice = f"check that its disk or share is mounted. {how_to_accept(location)}"
+        raise FailedPrecondition(Why.DESTINATION_EMPTIED(f"{location} on {host}", advice).text)
 
 
 async def mark_directory(storage: Storage, location: str) -> KnownDirectory:

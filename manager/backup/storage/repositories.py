@@ -29,6 +29,7 @@ from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.model.cluster_backups import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.stored_causes import Why
 
 MARK = f"{VOLUMES}.shoal-id"
 _PASSPHRASE_TRIALS = 3
@@ -98,10 +99,8 @@ class Repositories:
             if s3.is_url(self._location)
             else "mount the same directory on every manager, or use S3"
         )
-        raise FailedPrecondition(
-            f"{self._location} does not hold the earlier volume backups ({MARK} {problem}):"
-            f" {advice}. {marks.how_to_accept(self._location)}"
-        )
+        detail = f"({MARK} {problem}): {advice}. {marks.how_to_accept(self._location)}"
+        raise FailedPrecondition(Why.OTHER_DESTINATION(self._location, detail).text)
 
     async def folders(self) -> list[str]:
         """Return the volumes that have a folder, sorted, with a single request."""

@@ -1,7 +1,4 @@
-"""Reads from a backup's stored error what is wrong with its destination, and the fix. Pure.
-
-The texts are those of `shoal/common/backup` and of the checks in `manager/backup/storage`.
-"""
+"""Reads from a backup's stored error what is wrong with its destination, and the fix. Pure."""
 
 import re
 from collections.abc import Iterator
@@ -12,6 +9,7 @@ from yarl import URL
 
 from shoal.model.api.problems import Action
 from shoal.model.cluster_backups import Destination
+from shoal.model.stored_causes import Why, parse_cause
 
 
 class Fault(StrEnum):
@@ -31,6 +29,11 @@ class Fault(StrEnum):
     BROKEN = "does not work"
 
 
+_OF_CHECKS = {
+    Why.DESTINATION_NOT_MOUNTED: Fault.NOT_MOUNTED,
+    Why.DESTINATION_EMPTIED: Fault.EMPTIED,
+    Why.OTHER_DESTINATION: Fault.OTHER_PLACE,
+}
 _SIGNS = {
     Fault.NO_BUCKET: r"NoSuchBucket",
     Fault.KEYS: r"InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken"
@@ -53,13 +56,21 @@ _MOUNT = Action(
 
 def fault_of(destination: Destination, error: str) -> Fault | None:
     """Return None for an error of a node, a volume or a single stored file."""
+    place = destination.location.rstrip("/")
+    for cause in map(parse_cause, (error, _without_owner(error))):
+        if cause.kind in _OF_CHECKS and cause.subject.startswith(place):
+            return _OF_CHECKS[cause.kind]
+    return _refusal_of(destination, error)
+
+
+def _without_owner(error: str) -> str:
+    """The error of an app's images begins with the app's name."""
+    return error.partition(": ")[2]
+
+
+def _refusal_of(destination: Destination, error: str) -> Fault | None:
+    """Read the answer of the S3 store, or of the kernel."""
     location = re.escape(destination.location.rstrip("/"))
-    if re.search(rf"{location}/? does not hold the earlier volume backups", error):
-        return Fault.OTHER_PLACE
-    if re.search(rf"nothing was written to {location}/?, because .* is not mounted", error):
-        return Fault.NOT_MOUNTED
-    if re.search(rf"nothing was written to {location}/? on \S+, because it does not", error):
-        return Fault.EMPTIED
     if destination.endpoint:
         endpoint = re.escape(str(URL(destination.endpoint)).rstrip("/"))
         bucket = re.escape("/".join(destination.location.split("/")[:3]))

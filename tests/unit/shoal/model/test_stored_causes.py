@@ -11,6 +11,15 @@ MEMORY, DOWN = Why.NOT_ENOUGH("memory"), Why.OTHER("node is down")
 LIMIT = Why.MAX_REPLICAS("2")
 NO_MEMORY = Why.NO_SUITABLE_NODE(refusals=(("1 of 1", MEMORY),))
 RELEASED = {
+    "nothing was written to /b, because /b is not mounted on m1: mount it": (
+        Why.DESTINATION_NOT_MOUNTED("/b", "/b is not mounted on m1: mount it")
+    ),
+    "nothing was written to /b on m1, because it does not hold the earlier backups: check": (
+        Why.DESTINATION_EMPTIED("/b on m1", "check")
+    ),
+    "/b does not hold the earlier volume backups (volumes/.id is missing): mount it": (
+        Why.OTHER_DESTINATION("/b", "(volumes/.id is missing): mount it")
+    ),
     # Since 0.1.
     "task: non-zero exit (1)": Why.EXITED("1"),
     "dockerexec: unhealthy container": Why.STOPPED_UNHEALTHY(),

@@ -17,6 +17,7 @@ from shoal.model.cluster_backups import (
     ScheduleSpec,
 )
 from shoal.model.errors import FailedPrecondition
+from shoal.model.stored_causes import Why
 from tests.builders import at
 from tests.unit.manager.backup.backed_up_apps import app_with, simulated
 from tests.unit.manager.monitoring.problems.test_diagnosis import problems
@@ -64,9 +65,15 @@ def failed(destination: Destination, error: str) -> BackupSchedule:
         ),
         (
             DIRECTORY,
-            "nothing was written to /backups on m1, because it does not hold the earlier",
+            Why.DESTINATION_EMPTIED("/backups on m1", "check it").text,
             "has lost the earlier backups",
             "shoal backup schedule --to /backups",
+        ),
+        (
+            BUCKET,
+            Why.OTHER_DESTINATION("s3://b/shoal", "(volumes/.id is missing)").text,
+            "does not hold the earlier backups",
+            "shoal backup schedule --to s3://b/shoal",
         ),
     ],
 )
