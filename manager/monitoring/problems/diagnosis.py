@@ -23,7 +23,7 @@ from manager.monitoring.problems.container_data import data_outside_volumes
 from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.monitoring.problems.cron_runs import blocked_cron_jobs
 from manager.monitoring.problems.crowded_services import crowded_services
-from manager.monitoring.problems.disk_contents import with_contents
+from manager.monitoring.problems.disk_contents import disk_problem
 from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.down_backends import with_absent_backends
@@ -101,12 +101,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
         *shutdowns.planned_outages(view, quorum, planned, by_host, facts),
-        *(
-            with_contents(
-                view, hosts.filling_disk(view, node, usage, by_host[node.id]), node, facts
-            )
-            for node, usage in filling.values()
-        ),
+        *(disk_problem(view, node, by_host[node.id], facts) for node, _ in filling.values()),
         *reported_problems(view, facts),
         *_of_connections(view, facts),
         *hosts.ignored_memory_limits(view, facts),

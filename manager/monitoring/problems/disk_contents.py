@@ -1,7 +1,7 @@
 """Names what fills a node's disk, and puts the fixes for that first. Pure."""
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 from shlex import join, quote
 from typing import NamedTuple
@@ -9,7 +9,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.monitoring.problems.facts import Facts
-from manager.monitoring.problems.hosts import DISK_WARNING, on_host, prune
+from manager.monitoring.problems.hosts import DISK_WARNING, filling_disk, on_host, prune
+from manager.monitoring.problems.services import Trouble
 from manager.monitoring.problems.wording import sentences, size
 from manager.orchestration.tasks.global_nodes import accepts_new_tasks
 from manager.state.view import View
@@ -42,9 +43,10 @@ def _stays_calm(usage: HostUsage, more_bytes: int) -> bool:
     return used < DISK_WARNING * usage.disk_bytes or not usage.disk_bytes
 
 
-def with_contents(view: View, problem: Problem, node: Node, facts: Facts) -> Problem:
-    """Add the node's measurements to the problem of its disk, if it has sent them."""
+def disk_problem(view: View, node: Node, troubles: Sequence[Trouble], facts: Facts) -> Problem:
+    """Return the problem of a nearly full disk, with the node's sizes if it has sent them."""
     usage, disk = facts.usages[node.id], facts.disks.get(node.id)
+    problem = filling_disk(view, node, usage, troubles)
     if disk is None or not lacks_bytes(usage):
         return problem
     parts = [*_volumes(view, node, disk, facts), *_containers(disk)]
