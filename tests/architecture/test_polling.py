@@ -14,6 +14,7 @@ ALLOWED = {
     "e2e/load.py": "a program that runs in a host's namespace, without the tests' modules",
     "faults/symptoms.py": "holds Shoal to a time since the fault, so it must not back off",
     "simulation/app_model/comparison.py": "running out of time is a result, not a failure",
+    "simulation/lifecycle/volume_commands.py": "running out of time is the command's result",
     "simulation/replication/faults.py": "chooses a random moment for a fault",
     "unit/manager/nodes/membership/test_leader_failover.py": "sleeps as a controller asks",
     "unit/manager/nodes/membership/test_manager_addresses.py": "checks each loop turn",

@@ -25,6 +25,7 @@ from shoal.common.clock import SystemClock
 from shoal.model.cluster_backups import Destination
 from shoal.model.errors import FailedPrecondition, Unavailable
 from tests.integration.test_s3_storage import KEYS, bucket, once
+from tests.polling import until
 
 __all__ = ["bucket"]
 
@@ -199,8 +200,7 @@ async def test_job_ends_only_after_its_stalled_upload_is_aborted(bucket: Destina
             _, restic = await asyncio.open_connection("127.0.0.1", port)
             head = f"POST /data/{'0' * 64} HTTP/1.1\r\nHost: h\r\nContent-Length: 9999\r\n"
             restic.write(f"{head}Authorization: Basic {login}\r\n\r\n".encode() + bytes(5000))
-            while not proxy.part_sizes:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+            await until(lambda: proxy.part_sizes)
         restic.close()
         assert proxy.aborted
 
