@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from manager.state.data_locks import awaited_work, check_no_swap
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.restores import (
+    has_clients_to_restart,
     has_services_stopped_by_restore,
     is_replacing_data,
     running_restore,
@@ -20,6 +21,7 @@ from manager.state.lifecycle.restores import (
 from manager.state.view import View, is_stopped
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import HOLD_TIME
+from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change
 from shoal.model.errors import Conflict
 from shoal.model.rollouts import UNWRITTEN, AppOperations, AppRollout, Operation, OperationKind
@@ -36,6 +38,7 @@ class Activity(StrEnum):
     STOPPING = "stopped"
     REMOVING = "removed"
     RESTORING = "restored"
+    RESTARTING_CLIENTS = "restarted by a restore"
     AROUND_RESTORE = "restored, with no data to lose"
     SWAPPING = "given other data by a rollback or an upgrade"
 
@@ -66,6 +69,7 @@ TABLE: Mapping[Activity, tuple[Rule, ...]] = {
     Activity.STOPPING: (_TAKES, _BESIDE, _TAKES, _BESIDE, _BESIDE, _BESIDE, _BESIDE, _NO),
     Activity.REMOVING: (_NO, _NO, _NO, _NO, _BESIDE, _NO, _NO, _NO),
     Activity.RESTORING: (_NO, _NO, _NO, _BESIDE, _NO, _NO, _NO, _NO),
+    Activity.RESTARTING_CLIENTS: (_BESIDE, _NO, _NO, _BESIDE, _NO, _NO, _BESIDE, _NO),
     Activity.AROUND_RESTORE: (_BESIDE, _BESIDE, _BESIDE, _BESIDE, _NO, _NO, _BESIDE, _NO),
     Activity.SWAPPING: (_NO, _NO, _NO, _NO, _NO, _NO, _NO, _NO),
 }
@@ -94,8 +98,7 @@ def activities(view: View, app: str) -> Iterator[tuple[Activity, str]]:
     if (work := awaited_work(view, app)) is not None and work.job:
         yield Activity.SWAPPING, ""
     if (restore := running_restore(view, app)) is not None:
-        is_replacing = is_replacing_data(view, restore)
-        yield Activity.RESTORING if is_replacing else Activity.AROUND_RESTORE, ""
+        yield _stage_of(view, restore), ""
     elif has_services_stopped_by_restore(view, app):
         yield Activity.RESTORING, ""
     for own in record_of(view, app).running:
@@ -104,6 +107,14 @@ def activities(view: View, app: str) -> Iterator[tuple[Activity, str]]:
     if (rollout := view.keyed(AppRollout, app)) is not None and rollout.is_running:
         has_starts = _has_services_to_start(view, rollout)
         yield Activity.DEPLOYING_STOPPED if has_starts else Activity.DEPLOYING, rollout.uid
+
+
+def _stage_of(view: View, restore: AppRestore) -> Activity:
+    if is_replacing_data(view, restore):
+        return Activity.RESTORING
+    if has_clients_to_restart(view, restore):
+        return Activity.RESTARTING_CLIENTS
+    return Activity.AROUND_RESTORE
 
 
 def _has_services_to_start(view: View, rollout: AppRollout) -> bool:
@@ -116,7 +127,8 @@ def obstacle_to(view: View, app: str, kind: OperationKind) -> Activity | None:
     """Return the activity that refuses a command of this kind, if there is one."""
     found = (activity for activity, _ in activities(view, app))
     obstacle = next((one for one in found if _rule(one, kind) is Rule.REFUSED), None)
-    return Activity.RESTORING if obstacle is Activity.AROUND_RESTORE else obstacle
+    is_of_restore = obstacle in (Activity.RESTARTING_CLIENTS, Activity.AROUND_RESTORE)
+    return Activity.RESTORING if is_of_restore else obstacle
 
 
 def check_admitted(view: View, app: str, kind: OperationKind) -> None:

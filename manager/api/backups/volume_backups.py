@@ -24,6 +24,7 @@ from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
 from manager.state.app_operations import check_admitted
+from manager.state.lifecycle.restores import check_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
@@ -226,7 +227,7 @@ class VolumeBackupHandlers:
         restore = self._memory.keyed(AppRestore, call.parts["app"])
         if restore is None:
             return call.json(None)
-        check = restore_requests.check_of(self._memory, restore)
+        check = check_of(self._memory, restore)
         return call.json(restore_requests.restore_status(restore, check))
 
     @handles(shoal_routes.APP_RESTORE_CANCEL)

@@ -17,7 +17,7 @@ from manager.apps.rollout.working_urls import working_now
 from manager.backup.volume_restore.clients import Clients, plan_clients, should_run
 from manager.backup.volume_restore.held_back import stopping_dependents
 from manager.backup.volume_restore.restore_plan import Restoration
-from manager.backup.volume_restore.restore_requests import check_of, new_check, restore_status
+from manager.backup.volume_restore.restore_requests import new_check, restore_status
 from manager.backup.volume_restore.running_jobs import apps_using
 from manager.backup.volumes.coverage import FIRST_COPY, volumes_of_app
 from manager.backup.volumes.volume_users import services_using
@@ -27,6 +27,7 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, obstacle_to
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import check_of
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.volumes.moves import places_of, stopped_hold

@@ -26,7 +26,6 @@ from manager.backup.volume_restore.held_back import holding_back, releasing
 from manager.backup.volume_restore.holds import RestoreHolds
 from manager.backup.volume_restore.replication import asks_for_copies, is_labelled, replicate
 from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, undeployed
-from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.restore_start import RestoreStart
 from manager.backup.volume_restore.rights import check_unprivileged
 from manager.backup.volume_restore.room_advice import way_for_job
@@ -45,6 +44,7 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import check_of
 from manager.state.view import is_stopped, primary_of
 from shoal.common.aio.copy_watch import begin_counting, replacing_data
 from shoal.model.api.volume_backups import BackupSource, RestoreState

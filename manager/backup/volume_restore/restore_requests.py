@@ -15,6 +15,7 @@ from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, check_admitted
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
+from manager.state.lifecycle.restores import check_of
 from manager.state.lifecycle.roles import Kind, role
 from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View
@@ -43,11 +44,6 @@ def check_idle(view: View, app: str) -> None:
     check_admitted(view, app, OperationKind.RELEASE)
     if (restore := view.keyed(AppRestore, app)) is not None:
         restore.check_ended()
-
-
-def check_of(view: View, restore: AppRestore) -> RestoreCheck | None:
-    check = view.keyed(RestoreCheck, restore.app)
-    return check if check is not None and check.run == restore.run else None
 
 
 def new_restore(

@@ -22,7 +22,6 @@ from manager.apps.verdict.waits import QUIET
 from manager.backup.volume_restore.clients import dumped_services, should_run, start_order
 from manager.backup.volume_restore.held_back import dependencies_among, volume_users
 from manager.backup.volume_restore.initiators import running_again
-from manager.backup.volume_restore.restore_requests import check_of
 from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.failed_data import with_verdict
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
@@ -35,6 +34,7 @@ from manager.orchestration.updates.rollback_target import has_working_tasks
 from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.lifecycle.early_exits import DEPENDENCY_START
 from manager.state.lifecycle.first_starts import is_starting_slowly
+from manager.state.lifecycle.restores import check_of
 from manager.state.lifecycle.roles import Kind, is_reachable, role
 from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import is_stopped

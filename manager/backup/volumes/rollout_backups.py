@@ -17,7 +17,7 @@ from manager.backup.volumes.status import (
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import running_restore
+from manager.state.lifecycle.restores import has_replaced_data, running_restore
 from manager.state.view import View
 from shoal.model.apps.backup_or_restore import BackupRule, DataWork, KeptSnapshot, Stage
 from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord
@@ -52,7 +52,8 @@ def _obstacle(view: View, app: str) -> str:
         )
     if paused_place(view) is not None:
         return PAUSED
-    if (restore := running_restore(view, app)) is not None:
+    restore = running_restore(view, app)
+    if restore is not None and not has_replaced_data(restore):  # else the backup waits for it
         return f"a restore of app {app} is {restore.state}"
     lost = (volume for volume in volumes if is_lost(view.node(volume.node_id)))
     return next((f"node {v.hostname}, which has volume {v.name}, is down" for v in lost), "")

@@ -5,6 +5,7 @@ from manager.state.view import View
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.versions import app_of
+from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.objects import Service
@@ -19,6 +20,21 @@ def running_restore(view: View, app: str) -> AppRestore | None:
 
 def is_being_restored(view: View, app: str) -> bool:
     return running_restore(view, app) is not None
+
+
+def check_of(view: View, restore: AppRestore) -> RestoreCheck | None:
+    check = view.keyed(RestoreCheck, restore.app)
+    return check if check is not None and check.run == restore.run else None
+
+
+def has_replaced_data(restore: AppRestore) -> bool:
+    """Whether it has only to start the app."""
+    return restore.state == RestoreState.RUNNING and not restore.pending
+
+
+def has_clients_to_restart(view: View, restore: AppRestore) -> bool:
+    check = check_of(view, restore) if has_replaced_data(restore) else None
+    return check is not None and not {*check.clients} <= {*check.started}
 
 
 def is_replacing_data(view: View, restore: AppRestore) -> bool:

@@ -63,6 +63,8 @@ REFUSED = {
 SHORT = {
     ("restore", "deploy", 0.3),
     ("restore", "env set", 2.5),
+    ("restore", "deploy", 6.0),
+    ("restore", "start", 6.0),
     ("deploy", "restore", 0.3),
     ("stop", "start", 2.5),
     ("stop", "restart", 0.3),
