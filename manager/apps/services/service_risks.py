@@ -10,6 +10,7 @@ from manager.state.lifecycle.first_starts import (
     migrating_tasks,
     started_service,
 )
+from manager.state.lifecycle.migrating_runs import runs_cut_off_by
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk, update_risks
 from shoal.model.apps.versions import app_of
@@ -51,13 +52,40 @@ def _needed_by_migrations(view: View, services: Iterable[Service]) -> list[Task]
         for service in services
         for task in (
             *migrating_tasks(view, [service]),
-            *(t for t in view.tasks_of_service(service.id) if any(migrating_clients(view, t))),
+            *(t for t in view.tasks_of_service(service.id) if _serves_migration(view, t)),
         )
     ]
 
 
+def _serves_migration(view: View, task: Task) -> bool:
+    """A one-off task does not serve itself: a command that names it means to end it."""
+    runs = (run for run in runs_cut_off_by(view, task) if run.id != task.id)
+    return any(migrating_clients(view, task)) or any(runs)
+
+
 def migration_risks(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
     """Return what every command says before it ends these tasks: a risk for each service."""
+    tasks = list(ended)
+    return [*_of_services(view, tasks), *_of_runs(view, tasks)]
+
+
+def _of_runs(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
+    runs = {
+        r.service_spec.name: r.service_spec for t in ended for r in runs_cut_off_by(view, t)
+    }
+    return [
+        service_risk(
+            RiskKind.MIGRATION_ENDED,
+            spec,
+            "this command of `shoal run` may be migrating data, and ending it, or its database,"
+            " can leave that data incomplete. Wait for it, or end it with"
+            f" `shoal app stop {name}`",
+        )
+        for name, spec in sorted(runs.items())
+    ]
+
+
+def _of_services(view: View, ended: Iterable[Task]) -> list[RiskyChange]:
     cut_off = (t for task in ended for t in (task, *migrating_clients(view, task)))
     names = {started_service(t.service_spec) for t in cut_off if may_be_migrating(view, t)}
     return [

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from manager.apps.api_views.job_runs import job_names, job_runs
 from manager.apps.commands.runs import LEASE, Runs
 from manager.apps.history.history_store import read_history
+from manager.apps.services.drain_risks import drain_risks
+from manager.apps.services.service_risks import stop_risks
 from manager.orchestration.job_history.records import KEPT_RUNS, KEPT_TROUBLES
 from manager.orchestration.services.one_off_tasks import KEPT_WITHOUT_CLIENT, decide
 from shoal.model.api.apps.lifecycle import RunRequest
@@ -291,3 +293,38 @@ async def test_history_of_many_runs_at_once_is_bounded_and_settles(cluster):
         await asyncio.sleep(2)
     numbers = [entry.number for entry in history_of(cluster, "web").runs]
     assert numbers == list(range(3, KEPT_RUNS + KEPT_TROUBLES + 3))
+
+
+@simulated
+async def test_ending_a_run_or_its_database_needs_consent(cluster):
+    def ending(name):
+        return [risk.kind for risk in stop_risks(cluster.memory, [cluster.service(name)])]
+
+    cache = DB | {"volumes": [{"type": "volume", "source": "cache", "target": "/data"}]}
+    web = {"image": "web", "depends_on": {"db": {"condition": "service_started"}}}
+    volumes = {"volumes": {"data": {}, "cache": {}}}
+    await cluster.deploy(project(db=DB, cache=cache, web=web) | volumes)
+    run = await create(cluster, "web", "migrate", detach=True)
+    await asyncio.sleep(10)
+    (task,) = tasks(cluster, run)
+    assert (ending("db"), ending("web"), ending("cache")) == (["migration-ended"], [], [])
+    assert not stop_risks(cluster.memory, [run])  # whoever names it means to end it
+    risks = drain_risks(cluster.memory, cluster.memory.node(task.node_id))
+    (risk,) = (risk for risk in risks if risk.kind == "migration-ended")
+    assert f"`shoal app stop {run.spec.name}`" in risk.message
+    await cluster.manager.write(Delete(cluster.memory.service(run.id)))
+    await asyncio.sleep(10)
+    assert ending("db") == []
+    await create(cluster, "cache", "export", detach=True)  # it names no database
+    await asyncio.sleep(10)
+    assert ending("db") == ["migration-ended"]
+
+
+@simulated
+async def test_run_in_an_app_without_data_holds_up_no_drain(cluster):
+    await cluster.deploy(project(web={"image": "web"}))
+    run = await create(cluster, "web", "report", detach=True)
+    await asyncio.sleep(10)
+    (task,) = tasks(cluster, run)
+    assert task.status.state is TaskState.RUNNING
+    assert not drain_risks(cluster.memory, cluster.memory.node(task.node_id))
