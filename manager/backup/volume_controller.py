@@ -126,7 +126,11 @@ class VolumeBackups:
         now: datetime,
     ) -> float:
         """Start what may run, and store what rollouts wait for. Return the seconds to sleep."""
-        waits: dict[str, str] = {}
+        waits = {
+            restore.app: f"the restore of app {restore.app}"
+            for restore in self._view.all_keyed(AppRestore)
+            if not restore.has_ended
+        }
         seconds = min([LONGEST_SLEEP, *self._start_due(schedule, volumes, now, waits)])
         until_long = (LONG_SECONDS - turn.age for turn in self._running.backups)
         seconds = min([seconds, *(left for left in until_long if left > 0)])

@@ -30,6 +30,7 @@ from manager.store.memory import Memory
 from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.risks import RiskKind
 from shoal.model.apps.versions import short_name
 from shoal.model.backups.volume_backups import DUMP, RestoredVolume
 from shoal.model.defaults import is_job
@@ -173,7 +174,9 @@ async def _why_spared(
         return "its node takes no new tasks"
     if why := await _why_forbidden(view, service, checks):
         return why
-    if await restart_risks(view, (service,), ask):
+    if risks := await restart_risks(view, (service,), ask):
+        if risks[0].kind == RiskKind.MIGRATION_ENDED:
+            return "a restart may interrupt a migration"
         return "a restart loses the data outside its volumes"
     return ""
 

@@ -5,8 +5,8 @@ Shoal cannot tell what such a command does. So in an app with data, each may be 
 
 from collections.abc import Iterator
 
-from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.service_data import app_has_data, has_data
+from manager.state.lifecycle.service_calls import used_services
+from manager.state.lifecycle.service_data import has_data
 from manager.state.serving import is_up
 from manager.state.view import View
 from shoal.model.apps.lifecycle import OneOff
@@ -20,17 +20,24 @@ def runs_cut_off_by(view: View, task: Task) -> Iterator[Task]:
     app = app_of(task.service_spec.labels)
     for record in view.all_keyed(OneOff) if task.wanted and is_up(task) else ():
         origin = view.service(record.origin)
-        if origin is None or app_of(origin.spec.labels) != app or not app_has_data(view, app):
-            continue
-        for run in view.tasks_of_service(ServiceID(record.id.partition("/")[2])):
-            is_needed = run.id == task.id or task.service_id in _databases(view, origin)
-            if is_needed and run.wanted and is_up(run):
+        runs = view.tasks_of_service(ServiceID(record.id.partition("/")[2]))
+        for run in (run for run in runs if run.wanted and is_up(run)):
+            if origin is None or app_of(origin.spec.labels) != app:
+                continue
+            databases = _databases(view, origin)
+            if databases and (run.id == task.id or task.service_id in databases):
                 yield run
 
 
 def _databases(view: View, origin: Service) -> list[ServiceID]:
-    """Unless `depends_on` names one, any other service with data may be its database."""
-    app = app_of(origin.spec.labels)
-    others = [s for s in view.services_of_app(app) if s.id != origin.id and has_data(view, s)]
-    needed = all_dependencies(stored_dependencies(view, app), origin.spec.name)
-    return [service.id for service in [s for s in others if s.spec.name in needed] or others]
+    """Return the services whose data a run of `origin` may change.
+
+    These are the ones that it uses; else `origin` if it is a database; else all with data.
+    """
+    app, name = app_of(origin.spec.labels), origin.spec.name
+    stores = {s.spec.name: s.id for s in view.services_of_app(app) if has_data(view, s)}
+    used = used_services(view, app) if stores else {}
+    if called := [stores[other] for other in used.get(name, ()) if other in stores]:
+        return called
+    is_database = name in stores and any(name in others for others in used.values())
+    return [origin.id] if is_database else list(stores.values())

@@ -1,7 +1,7 @@
 """Answers "is this app being restored?". Pure."""
 
 from manager.state.lifecycle.service_data import mounts_volume
-from manager.state.view import View
+from manager.state.view import View, is_stopped
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.versions import app_of
@@ -33,8 +33,11 @@ def has_replaced_data(restore: AppRestore) -> bool:
 
 
 def has_clients_to_restart(view: View, restore: AppRestore) -> bool:
-    check = check_of(view, restore) if has_replaced_data(restore) else None
-    return check is not None and not {*check.clients} <= {*check.started}
+    """A client that a user has stopped or removed gets no turn."""
+    if not has_replaced_data(restore) or (check := check_of(view, restore)) is None:
+        return False
+    clients = filter(None, map(view.service_named, {*check.clients} - {*check.started}))
+    return any(s.spec.name in check.held_back or not is_stopped(view, s) for s in clients)
 
 
 def is_replacing_data(view: View, restore: AppRestore) -> bool:
