@@ -12,8 +12,9 @@ from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backups.unfinished_restores import UnfinishedRestore
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
+from shoal.model.defaults import is_job
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.objects import Task
+from shoal.model.objects import Service, Task
 from shoal.model.services.task_context import context_of
 from shoal.model.services.template import expand
 from shoal.model.states import TaskState
@@ -55,6 +56,16 @@ def why_held(view: View, task: Task, node: NodeID) -> StoredCause | None:
             return Why.VOLUME_HELD(min(held))
     reasons = (_why_empty(view, task, node, r) for r in view.all_keyed(UnfinishedRestore))
     return next(filter(None, reasons), None)
+
+
+def awaits_held_volume(view: View, service: Service) -> bool:
+    """Whether a server has a task that is to run once the copy of its volume has ended."""
+    return not is_job(service.spec) and any(
+        task.wanted and not mounted_volumes(view, task, node).isdisjoint(hold.volumes)
+        for hold in view.all_keyed(VolumeHold)
+        for node in hold.nodes
+        for task in view.tasks_of_service(service.id)
+    )
 
 
 def _why_empty(

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
 from manager.ingress.handover import covers, possible_specs, targets_of
+from manager.orchestration.scheduler.volume_holds import awaits_held_volume
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
 from manager.state.lifecycle.dependencies import stored_dependencies
@@ -85,8 +86,11 @@ class AppChange:
         return [task for task in placed if task.status.state is TaskState.RUNNING] or placed
 
     def is_in_use(self, step: ServiceStep) -> bool:
-        """Whether the service runs, or would wake up for a request."""
-        return bool(self.running(step) or (step.before and is_asleep(self.view, step.before)))
+        """Whether the service runs, would wake up for a request, or runs on after a move."""
+        if (service := step.before) is None:
+            return False
+        is_paused = is_asleep(self.view, service) or awaits_held_volume(self.view, service)
+        return is_paused or bool(self.running(step))
 
     def updated(self, step: ServiceStep) -> Service | None:
         """Return the service as its update finds it; None if the step is no update."""
