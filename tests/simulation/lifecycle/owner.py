@@ -333,11 +333,13 @@ class Owner:
             managers = self.world.managers.values()
             return {uid for one in managers for _, uid in activities(one.memory, APP)}
 
-        await until(lambda: self.world.truth.leader, seconds=None, pause=0.25)
+        def has_leader() -> bool:
+            """A manager that has crashed keeps its lease for a while."""
+            return self.world.truth.leader in self.world.managers
+
+        await until(has_leader, seconds=None, pause=0.25)
         begun = running()
-        await until(
-            lambda: self.world.truth.leader and not begun & running(), seconds=None, pause=0.25
-        )
+        await until(lambda: has_leader() and not begun & running(), seconds=None, pause=0.25)
         terminal.exit(INTERRUPTED, "(the cluster is done)")
 
     def _connections(self, file: File | None) -> Iterator[Connection]:

@@ -213,7 +213,13 @@ def _missing_canaries(story: Story, command: Command) -> Findings:
     is_expected = command.verb == "deploy" and "--no-canary" not in command.flags
     if not is_expected or command.says("canary") or not story.is_last(command):
         return
+    overtaken = [c for c in story.changes(command.began, command.began) if c is not command]
     for name, service in command.file.items():
+        if any(
+            c.file and c.file.get(name) == service and c.says(word(name), "no harm seen")
+            for c in overtaken
+        ):
+            continue  # it goes on with a release whose canary has passed
         before = story.replies(service.domain, command.began - 1, command.began)
         old = [reply.path[0] for reply in before if reply.is_ok]
         is_updated = any(
@@ -261,8 +267,10 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
         return
     if not is_sound(file) or not story.has_last_word(command) or story.meets_restore(command):
         return
+    lacks_backup = command.says("backup failed: node", "--no-backup")  # the owner must decide
     for node in story.removed_nodes(command.ended):
-        if any(s.node == node or (s.volume and s.abandons != node) for s in file.values()):
+        pinned = (s.node == node or (s.volume and s.abandons != node) for s in file.values())
+        if lacks_backup or any(pinned):
             return
     during = [run for run in story.runs if command.began <= run.began <= command.ended]
     failed = [run for run in during if run.service in command.rolled_back]

@@ -96,11 +96,16 @@ def _dependencies(story: Story) -> Iterator[Failure]:
     for command in story.commands_of("deploy", "start"):
         if not story.is_last(command):
             continue
+        # A deploy starts nothing before its backup, but a crashing server restarts meanwhile.
+        saved = [line.at for line in command.lines if line.state == "Saved"]
         for name in sorted({run.service for run in story.runs}):
             runs = [run for run in story.runs_of(name) if run.ended > command.began]
             if not runs or not command.began < runs[0].began < command.ended:
                 continue
-            if _is_restart(story, command, runs[0]):
+            is_early = runs[0].began < min(saved, default=0)
+            if _is_restart(story, command, runs[0]) or (
+                is_early and _has_crashed(story, runs[0])
+            ):
                 continue
             for needed, condition in sorted(_conditions(story, command, runs[0])):
                 if not any(_meets(r, condition, runs[0].began) for r in story.runs_of(needed)):
@@ -141,6 +146,13 @@ def _is_restart(story: Story, command: Command, run: Run) -> bool:
     return is_same and restarts and all(other.began < last.began for other in others)
 
 
+def _has_crashed(story: Story, run: Run) -> bool:
+    """Whether the service's last run before this one has failed by itself."""
+    earlier = [r for r in story.runs_of(run.service) if r.ended <= run.began]
+    last = max(earlier, key=lambda r: r.ended, default=None)
+    return last is not None and last.end is End.EXITED and bool(last.exit_code)
+
+
 def _meets(run: Run, condition: str, time: float) -> bool:
     if condition == COMPLETED:
         return run.ended <= time and run.end is End.EXITED and not run.exit_code
@@ -158,6 +170,7 @@ def _emptied_databases(story: Story) -> Iterator[Failure]:
         for job in (file[name] for name in sorted(awaited) if file[name].migrates):
             for volume in story.volumes:
                 is_new = began <= volume.created <= command.ended and volume.restored is None
+                is_new &= command.ended < volume.removed  # or else it has moved on
                 is_its = volume.name.endswith(f"_{file[job.database].volume}")
                 # A simulated job outlives its database, and exits with 0. A real one fails.
                 is_older = any(w.began < volume.created < w.finished < inf for w in works)
