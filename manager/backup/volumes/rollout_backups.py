@@ -14,7 +14,9 @@ from manager.backup.volumes.status import (
     record_of,
     schedule_of,
 )
+from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_holds import users_of
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
 from manager.state.lifecycle.restores import has_replaced_data, running_restore
@@ -23,6 +25,7 @@ from shoal.model.apps.backup_or_restore import BackupRule, DataWork, KeptSnapsho
 from shoal.model.backups.volume_backups import BackupOrder, VolumeBackupRecord
 from shoal.model.backups.volume_jobs import BackedUp
 from shoal.model.changes import Change, Update
+from shoal.model.volumes.locations import NodeVolumes
 
 
 def why_no_backup(view: View, app: str) -> str:
@@ -36,10 +39,31 @@ def _uncovered(view: View, app: str) -> Iterator[str]:
             f"no backup covers {data.mount} of service {data.service}: use a local volume, or"
             " exclude it with the label shoal.backup.exclude"
         )
+    for volume in volumes_of_app(view, app):
+        if not volume.is_excluded and _is_gone(view, volume):
+            yield f"no backup covers volume {volume.name}: it has gone from {volume.hostname}"
 
 
 def _volumes(view: View, app: str) -> list[AppVolume]:
-    return [volume for volume in volumes_of_app(view, app) if not volume.is_excluded]
+    return [
+        volume
+        for volume in volumes_of_app(view, app)
+        if not (volume.is_excluded or _is_gone(view, volume))
+    ]
+
+
+def _is_gone(view: View, volume: AppVolume) -> bool:
+    """Whether it was deleted, or has left with its node. No rollout can change its data."""
+    if replicated(view, (volume.volume,)):
+        return False
+    if view.node(volume.node_id) is None:
+        return True
+    known = view.keyed(NodeVolumes, volume.node_id)
+    if known is None or volume.name != volume.volume:  # no node reports anonymous volumes
+        return False
+    is_missing = known.report.lacks(volume.volume) and volume.volume not in known.report.other
+    # The report may be older than a new volume.
+    return is_missing and not users_of(view, (volume.volume,), volume.node_id)
 
 
 def _obstacle(view: View, app: str) -> str:
