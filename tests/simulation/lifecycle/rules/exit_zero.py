@@ -265,12 +265,11 @@ def _failed_without_reason(story: Story, command: Command) -> Findings:
         return  # only the owner can say that it is a server
     if sum(service.memory for service in file.values()) > NODE_MEMORY:
         return
-    if not is_sound(file) or not story.has_last_word(command) or story.meets_restore(command):
+    is_refused = story.meets_restore(command) or story.meets_paused_backups(command)
+    if not is_sound(file) or not story.has_last_word(command) or is_refused:
         return
-    lacks_backup = command.says("backup failed: node", "--no-backup")  # the owner must decide
     for node in story.removed_nodes(command.ended):
-        pinned = (s.node == node or (s.volume and s.abandons != node) for s in file.values())
-        if lacks_backup or any(pinned):
+        if any(s.node == node or (s.volume and s.abandons != node) for s in file.values()):
             return
     during = [run for run in story.runs if command.began <= run.began <= command.ended]
     failed = [run for run in during if run.service in command.rolled_back]

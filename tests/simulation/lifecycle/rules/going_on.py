@@ -55,8 +55,10 @@ def _may_fail(story: Story, command: Command) -> bool:
         return _upkeep_may_fail(story, command)
     if "--with-data" in command.flags and not command.lines and command.says("no backup"):
         return True
-    if command.verb not in _NOTHING_TO_DO:
-        return False
+    if command.verb not in _NOTHING_TO_DO:  # a deploy may have ended before it made the service
+        runs = story.runs_of(command.target) if command.target else []
+        is_absent = not any(run.runs_at(command.began) for run in runs)
+        return is_absent and command.says("has no service")
     if story.removed_nodes(command.began) and command.says(_NEEDS_REMOVED_NODE):
         return True
     may_meet_mistake = command.lines and not all(map(is_sound, story.files(command.began)))

@@ -212,7 +212,8 @@ def _task_cannot_leave_its_node(outage: Outage) -> bool:
     has_nowhere_to_go = len(story.closed_nodes(began, began)) == story.nodes
     is_single = outage.stops_first and len(runs) <= 1
     young = [run for run in story.runs_of(outage.lost) if began - PAUSE < run.listened < began]
-    is_affected = any(run.node in drained for run in (*runs, *young))
+    last = [run for run in story.runs_of(outage.lost) if run.began < began][-1:] * is_pinned
+    is_affected = any(run.node in drained for run in (*runs, *young, *last))
     return is_affected and (is_pinned or has_nowhere_to_go or is_single)
 
 
