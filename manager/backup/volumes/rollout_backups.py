@@ -53,11 +53,9 @@ def _volumes(view: View, app: str) -> list[AppVolume]:
 
 
 def _is_gone(view: View, volume: AppVolume) -> bool:
-    """Whether it was deleted, or has left with its node. No rollout can change its data."""
-    if replicated(view, (volume.volume,)):
+    """Whether it was deleted. A down or removed node can come back with its data."""
+    if replicated(view, (volume.volume,)) or is_lost(view.node(volume.node_id)):
         return False
-    if view.node(volume.node_id) is None:
-        return True
     known = view.keyed(NodeVolumes, volume.node_id)
     if known is None or volume.name != volume.volume:  # no node reports anonymous volumes
         return False

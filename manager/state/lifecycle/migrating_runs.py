@@ -5,6 +5,7 @@ Shoal cannot tell what such a command does. So in an app with data, each may be 
 
 from collections.abc import Iterator
 
+from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
 from manager.state.lifecycle.service_calls import used_services
 from manager.state.lifecycle.service_data import has_data
 from manager.state.serving import is_up
@@ -32,12 +33,10 @@ def runs_cut_off_by(view: View, task: Task) -> Iterator[Task]:
 def _databases(view: View, origin: Service) -> list[ServiceID]:
     """Return the services whose data a run of `origin` may change.
 
-    These are the ones that it uses; else `origin` if it is a database; else all with data.
+    A setting may hide its database, as a secret does. So only `depends_on` narrows the choice.
     """
     app, name = app_of(origin.spec.labels), origin.spec.name
     stores = {s.spec.name: s.id for s in view.services_of_app(app) if has_data(view, s)}
-    used = used_services(view, app) if stores else {}
-    if called := [stores[other] for other in used.get(name, ()) if other in stores]:
-        return called
-    is_database = name in stores and any(name in others for others in used.values())
-    return [origin.id] if is_database else list(stores.values())
+    if stores.keys().isdisjoint(all_dependencies(stored_dependencies(view, app), name)):
+        return list(stores.values())
+    return [stores[other] for other in used_services(view, app)[name] if other in stores]

@@ -102,6 +102,8 @@ class Owner:
         urls = self.world.visitors.urls
         urls += [url for service in file.values() for url in service.urls if url not in urls]
         body = deploy_request(file) | {k: v for flag in flags for k, v in _FLAGS[flag].items()}
+        if self.story.removed_nodes():  # the backup of a volume there would stop the deploy
+            body["NoBackup"] = True
         edit, self.file = differences(self.file, file), file
         async with self._terminal("deploy", flags=flags, file=file, comment=edit) as terminal:
             if dry_run:

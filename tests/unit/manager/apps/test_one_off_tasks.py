@@ -315,12 +315,9 @@ async def test_ending_a_run_or_its_database_needs_consent(cluster):
     await cluster.manager.write(Delete(cluster.memory.service(run.id)))
     await asyncio.sleep(10)
     assert ending("db") == []
-    await create(cluster, "db", "psql", detach=True)
+    await create(cluster, "db", "psql", detach=True)  # it names no database
     await asyncio.sleep(10)
-    assert (ending("db"), ending("cache")) == (["migration-ended"], [])
-    await create(cluster, "cache", "export", detach=True)  # it names no database
-    await asyncio.sleep(10)
-    assert (ending("db"), ending("cache")) == (["migration-ended"] * 2, ["migration-ended"])
+    assert ending("db") == ending("cache") == ["migration-ended"]
 
 
 @simulated
