@@ -12,7 +12,7 @@ from shoal.model.errors import Conflict, NotFound
 
 RESTORE_LABEL = "shoal.backup.loading"
 """Container label that Shoal sets (`ID`): The temporary container that [loads a
-dump](docs/reference/backups.md#how-a-dump-is-restored).
+dump](docs/reference/databases.md#how-a-dump-is-restored).
 
 Only admins may use a container with it.
 """

@@ -101,7 +101,7 @@ are not protected from `docker volume prune`. Each task gets new anonymous volum
 """
 CHECK_DATA = "shoal.volumes.check"
 """Service label (`false`): An image that [does not suit a database's
-files](docs/reference/volumes.md#database-version-checks) only causes a warning.
+files](docs/reference/databases.md#database-version-checks) only causes a warning.
 """
 UNPIN_PATHS = "shoal.volumes.unpin"
 """Service label (`/logs,...`): The [anonymous
@@ -140,7 +140,7 @@ MISPLACED = (
 )
 DUMP_COMMAND = "shoal.backup.dump"
 """Service label (`COMMAND`): A shell command that prints a
-[dump](docs/reference/backups.md#database-dumps), which is backed up instead of the volume's
+[dump](docs/reference/databases.md#database-dumps), which is backed up instead of the volume's
 files. `postgres`, `mysql`, `mongodb` or `redis` selects a built-in command, and `false` the
 files.
 """

@@ -124,8 +124,8 @@ class ProblemKind(StrEnum):
     BACKUP_FAILED = "backup-failed"
     """A [volume's backups](docs/reference/backups.md#backup-states) are failed, overdue,
     damaged or paused; a [passphrase change](docs/reference/backups.md#change-the-passphrase) is
-    unconfirmed; or [images](docs/reference/backups.md#images-that-no-registry-has) cannot be
-    backed up or fetched. Or a backup, restore or move has [made no
+    unconfirmed; or [images](docs/reference/cluster-backups.md#images-that-no-registry-has)
+    cannot be backed up or fetched. Or a backup, restore or move has [made no
     progress](docs/reference/backups.md#progress-and-stalls) for a minute. Or the destination
     refuses backups, also those of the cluster.
     """
