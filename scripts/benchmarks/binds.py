@@ -1,6 +1,7 @@
 """Measure a deploy whose project has a large dump, or many small files, in a bind.
 
-The baseline is `tar | sha256sum` of the same folder, in the same run.
+The baseline is `tar | sha256sum` of the same folder, in the same run. The deploy uses a
+local socket, and a monitor period of 1 ms instead of 5 s.
 """
 
 import os

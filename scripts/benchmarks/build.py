@@ -10,6 +10,9 @@ starts, connects and lists every file, whichever builder it talks to.
 
 `buildkit` has the same builds of buildx with the BuildKit of Docker Engine, whose own
 processor time is not measured. A ratio to it is below 1 if Shoal is faster.
+
+Ratios of `deploy` to BuildKit favour Shoal, because only buildx's times include the client's
+start. Unchanged files keep their modification times, which they would not in a fresh checkout.
 """
 
 import asyncio

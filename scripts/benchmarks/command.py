@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
+import scripts.benchmarks
 from scripts.benchmarks import (
     api,
     backups,
@@ -17,7 +18,7 @@ from scripts.benchmarks import (
     cp,
     dashboard,
     deploy,
-    dns_records,
+    dns,
     endpoints,
     failover,
     floating_ip,
@@ -29,6 +30,7 @@ from scripts.benchmarks import (
     layers,
     log_level,
     logs,
+    loss,
     memory,
     mesh,
     move,
@@ -40,18 +42,20 @@ from scripts.benchmarks import (
     redeploys,
     regression,
     release,
+    remove,
     restart,
     run,
     scale,
     schedule,
-    services,
     stalls,
     start,
     store,
     stuck_updates,
+    update,
     volume,
 )
 from scripts.benchmarks.cost import parts as cost
+from scripts.benchmarks.descriptions import Benchmarks
 from scripts.benchmarks.tools.comparison import RUNTIMES, Others
 from scripts.benchmarks.web_app import parts as web_app
 from scripts.benchmarks.web_app.project import VARIANTS
@@ -59,9 +63,13 @@ from scripts.benchmarks.web_app.project import VARIANTS
 
 def main() -> int:
     """Run one benchmark and print its result as a JSON object."""
-    parser = argparse.ArgumentParser(prog="scripts/bench", description=main.__doc__)
-    benchmarks = parser.add_subparsers(dest="what", required=True)
-    _add_service_benchmarks(benchmarks.add_parser("remove"), benchmarks.add_parser("update"))
+    parser = argparse.ArgumentParser(
+        prog="scripts/bench",
+        description=scripts.benchmarks.__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    benchmarks = Benchmarks(parser)
+    benchmarks.add_parser("remove").add_argument("--replicas", type=int, default=50)
     _add_idle_benchmarks(benchmarks.add_parser("idle"), benchmarks.add_parser("memory"))
     schedule_parser = benchmarks.add_parser("schedule")
     for flag, default in (("tasks", 100_000), ("nodes", 5_000), ("more", 100), ("passes", 200)):
@@ -122,6 +130,7 @@ def main() -> int:
         ("restart", _add_restart_flags),
         ("mesh", _add_mesh_flags),
         ("scale", _add_scale_flags),
+        ("update", _add_update_flags),
         ("volume", _add_volume_flags),
         ("web-app", _add_web_app_flags),
     ):
@@ -155,7 +164,6 @@ def _others(arguments: argparse.Namespace) -> Others:
 
 
 def _add_api_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = api.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--parts", nargs="+", choices=api.PARTS, default=api.PARTS)
     for flag, default in (("services", 200), ("tasks", 500)):
         size = partial(_number_in, range(2, 100_001))
@@ -166,15 +174,12 @@ def _add_api_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_cost_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = cost.__doc__
     parser.add_argument("--parts", nargs="+", choices=cost.PARTS, default=list(cost.PARTS))
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
     _add_comparison_flags(parser)
 
 
 def _add_regression_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = regression.__doc__
-    parser.formatter_class = argparse.RawTextHelpFormatter
     parser.add_argument(
         "--commit", default=regression.PREVIOUS_RELEASE, help="default: %(default)s"
     )
@@ -194,16 +199,13 @@ def _add_regression_flags(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _add_service_benchmarks(
-    remove: argparse.ArgumentParser, update: argparse.ArgumentParser
-) -> None:
-    remove.add_argument("--replicas", type=int, default=50)
-    update.add_argument("--replicas", type=int, default=20)
-    update.add_argument("--parallelism", type=partial(_number_in, range(1, 101)), default=1)
-    update.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
-    update.add_argument("--runtimes", nargs="+", choices=RUNTIMES, default=RUNTIMES)
-    update.add_argument("--orders", nargs="+", choices=services.ORDERS, default=services.ORDERS)
-    _add_comparison_flags(update)
+def _add_update_flags(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--replicas", type=int, default=20)
+    parser.add_argument("--parallelism", type=partial(_number_in, range(1, 101)), default=1)
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
+    parser.add_argument("--runtimes", nargs="+", choices=RUNTIMES, default=RUNTIMES)
+    parser.add_argument("--orders", nargs="+", choices=update.ORDERS, default=update.ORDERS)
+    _add_comparison_flags(parser)
 
 
 def _add_idle_benchmarks(cpu: argparse.ArgumentParser, size: argparse.ArgumentParser) -> None:
@@ -216,16 +218,15 @@ def _add_idle_benchmarks(cpu: argparse.ArgumentParser, size: argparse.ArgumentPa
 
 
 def _add_failover_benchmarks(
-    lost_host: argparse.ArgumentParser, loss: argparse.ArgumentParser
+    lost_host: argparse.ArgumentParser, lossy: argparse.ArgumentParser
 ) -> None:
     lost_host.add_argument("--rounds", type=int, default=10)
     lost_host.add_argument("--commit", action="append", default=[])
-    loss.add_argument("--percent", type=float, default=3.0)
-    loss.add_argument("--seconds", type=float, default=600.0)
+    lossy.add_argument("--percent", type=float, default=3.0)
+    lossy.add_argument("--seconds", type=float, default=600.0)
 
 
 def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = mesh.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--parts", nargs="+", choices=mesh.PARTS, default=list(mesh.PARTS))
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
     parser.add_argument(
@@ -234,8 +235,7 @@ def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_floating_ip_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parts = floating_ip.__doc__, floating_ip.PARTS
-    parser.formatter_class = argparse.RawTextHelpFormatter
+    parts = floating_ip.PARTS
     parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument(
@@ -244,23 +244,19 @@ def _add_floating_ip_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_beside_build_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = beside_build.__doc__
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
 
 
 def _add_git_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = git.__doc__
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument("--branches", type=partial(_number_in, range(1001)), default=50)
 
 
 def _add_outdated_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = outdated.__doc__
     parser.add_argument("--apps", type=partial(_number_in, range(1, 101)), default=30)
 
 
 def _add_overload_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = overload.__doc__
     count = partial(_number_in, range(1, 101))
     parser.add_argument("--percent", type=count, default=15, help="each host's share of a core")
     parser.add_argument("--minutes", type=count, default=10)
@@ -268,7 +264,6 @@ def _add_overload_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_restart_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = restart.__doc__
     percent = partial(_number_in, range(1, 101))
     parser.add_argument(
         "--percent", type=percent, default=15, help="each host's share of a core"
@@ -280,13 +275,11 @@ def _add_restart_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_reboot_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = reboot.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--parts", nargs="+", choices=reboot.PARTS, default=list(reboot.PARTS))
     parser.add_argument("--mesh", action=argparse.BooleanOptionalAction, default=True)
 
 
 def _add_release_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = release.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument(
         "--parts", nargs="+", choices=release.PARTS, default=list(release.PARTS)
     )
@@ -295,7 +288,6 @@ def _add_release_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_scale_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = scale.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(1, 5001))
     parser.add_argument("--nodes", nargs="+", type=size, default=[100, 1000])
     parser.add_argument("--heartbeat", type=partial(_number_in, range(1, 61)), default=5)
@@ -304,13 +296,11 @@ def _add_scale_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_volume_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = volume.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--parts", nargs="+", choices=volume.PARTS, default=list(volume.PARTS))
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
 
 
 def _add_web_app_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = web_app.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--parts", nargs="+", choices=web_app.PARTS, default=web_app.PARTS)
     versions = web_app.VERSIONS
     parser.add_argument("--versions", nargs="+", choices=versions, default=versions)
@@ -321,7 +311,6 @@ def _add_web_app_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = backups.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument(
         "--parts", nargs="+", choices=backups.PARTS, default=list(backups.PARTS)
     )
@@ -331,20 +320,17 @@ def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_cp_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = cp.__doc__, argparse.RawTextHelpFormatter
     files = partial(_number_in, range(20_000, 10_000_001))
     parser.add_argument("--files", type=files, default=200_000)
 
 
 def _add_move_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = move.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--files", type=int, nargs="+", default=[4, 200_000])
     parser.add_argument("--rate", default="200mbit", help="of the link, as for `tc`")
 
 
 def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description, parser.formatter_class = hosts.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(hosts.MANAGERS, 101))
     parser.add_argument("--sizes", nargs="+", type=size, default=[5, 50])
     parser.add_argument("--start-only", action="store_true", help="skip the update")
@@ -381,7 +367,6 @@ def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
 
 
 def _add_deploy_flags(parser: argparse.ArgumentParser) -> None:
-    parser.description = deploy.__doc__
     size = partial(_number_in, range(1, 100_001))
     parser.add_argument("--files", nargs="+", type=size, default=[5000, 50_000])
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
@@ -425,8 +410,8 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.replicas, arguments.rounds, arguments.runtimes, _others(arguments)
     ),
     "run": lambda arguments: run.run(arguments.rounds),
-    "remove": lambda arguments: services.remove(arguments.replicas),
-    "update": lambda arguments: services.update(
+    "remove": lambda arguments: remove.remove(arguments.replicas),
+    "update": lambda arguments: update.update(
         arguments.replicas,
         arguments.parallelism,
         arguments.rounds,
@@ -440,8 +425,8 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "network": lambda arguments: network.network(arguments.rounds, arguments.seconds),
     "failover": lambda arguments: failover.failover(arguments.rounds, arguments.commit),
-    "loss": lambda arguments: failover.packet_loss(arguments.percent, arguments.seconds),
-    "dns": lambda arguments: dns_records.dns_records(arguments.rounds),
+    "loss": lambda arguments: loss.packet_loss(arguments.percent, arguments.seconds),
+    "dns": lambda arguments: dns.dns_records(arguments.rounds),
     "endpoints": lambda arguments: endpoints.endpoints(
         arguments.few, arguments.many, arguments.rounds
     ),

@@ -4,7 +4,10 @@ Hosts fail by a power cut, which may still close their connections, or by an unp
 which does not. Each case is repeated on one cluster of three managers and two workers, and the
 host is brought back before the next. A host whose tasks are timed runs all 20 of them.
 `--commit` then does the same with an earlier Shoal.
-`packet_loss` counts what a lossy network disturbs.
+
+Each time runs from the start of the `shoal sandbox` command that causes the failure until a
+manager lists the tasks as running. The tasks have no health check. A real host that loses its
+power falls silent, so expect the times of the unplugged cable.
 """
 
 import subprocess
@@ -37,7 +40,7 @@ def failover(rounds: int, commits: Sequence[str]) -> dict[str, Any]:
 
 def _failover(rounds: int, python: str) -> dict[str, Any]:
     with sandbox(3, 2, python) as hosts:
-        cluster = _Cluster(hosts, python)
+        cluster = Cluster(hosts, python)
         victims = [("w1", "w2")[number % 2] for number in range(rounds)]
         lost = [cluster.lose_worker(victim, ("kill",), ("start",)) for victim in victims]
         cut = [
@@ -59,34 +62,9 @@ def _failover(rounds: int, python: str) -> dict[str, Any]:
     }
 
 
-def packet_loss(percent: float, seconds: float) -> dict[str, Any]:
-    """Return how many leaders, nodes and tasks changed while all links lost packets."""
-    with sandbox(3, 2) as hosts:
-        cluster, at = _Cluster(hosts), hosts[0]
-        at.create("many", REPLICAS, "demo/sleep:1")
-        wait_until(lambda: at.running("many") == REPLICAS, "all run")
-        events, tasks = node_events(at), _task_ids(at)
-        cluster.lose_packets(percent)
-        time.sleep(seconds)
-        cluster.lose_packets(0)
-        wait_until(at.serves, "the manager answers")
-        events = node_events(at) - events
-        return {
-            "loss_percent": percent,
-            "seconds": seconds,
-            "leader_changes": events["lead"],
-            "nodes_down": events["down"],
-            "new_tasks": len(_task_ids(at) - tasks),
-        }
-
-
 def node_events(at: Host) -> Counter[str]:
     entries = at.ask("GET", "/shoal/v1/timeline?kind=node&limit=1000")["Entries"]
     return Counter(entry["Action"] for entry in entries)
-
-
-def _task_ids(at: Host) -> set[str]:
-    return {task["ID"] for task in at.ask("GET", "/tasks")}
 
 
 def summary(seconds: list[float]) -> dict[str, Any]:
@@ -98,7 +76,9 @@ def summary(seconds: list[float]) -> dict[str, Any]:
     }
 
 
-class _Cluster:
+class Cluster:
+    """A sandbox whose hosts and links can fail."""
+
     def __init__(self, hosts: list[Host], python: str = sys.executable) -> None:
         self._python = python
         # Directories are <sandbox>/<host>/run.

@@ -5,6 +5,7 @@ managers and two workers with the same number. Each daemon and the containers' m
 are listed by name, with how often their threads wake up in a second. `--commit` runs an earlier
 Shoal at the same time, so that a busy machine affects both alike. `--swarm` does so with Swarm,
 for the single manager: dockerd, containerd and the shims. All keep their default heartbeats.
+The containers have no health checks, and the ingress is off.
 """
 
 import time

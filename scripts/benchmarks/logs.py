@@ -1,7 +1,7 @@
 """Measure reading a large log: its last lines, a short period of it, all of it.
 
 `tail` and `cat` read the same file through a pipe for comparison. The time of pings shows how
-busy the agent's event loop is in the meantime.
+busy the agent's event loop is in the meantime. A short read counts by its fastest round.
 """
 
 import socket

@@ -4,6 +4,8 @@
 They fall when other programs map the same libraries. The `private` figures do not: they count
 only anonymous memory, which no other host shares. `--commit` also measures an earlier Shoal,
 afterwards, so that the versions share nothing.
+
+The ingress is off.
 """
 
 import sys

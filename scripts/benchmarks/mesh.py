@@ -6,7 +6,7 @@ capture  packets in the clear between hosts and on a relay, also during a boot
 address  a host behind NAT gets another public address
 relay    one of two relays is unplugged
 boot     all hosts boot at once
-loss     150 ms round trip and 2% packet loss
+loss     150 ms round trip and 2% packet loss; needs vde-switch and vde-wirefilter
 remove   `docker node rm`
 doctor   what `shoal doctor` says about a closed port and an MTU hole
 idle     processor time of 10 idle hosts, with and without a mesh

@@ -1,8 +1,8 @@
 """Measure `shoal volume move` between two workers, for each number of `--files`.
 
 `speed_ratio` compares the whole command with `tar` through the same links, and a sync.
-`downtime_ratio` compares the time for which the service is down with that of a whole copy, as
-0.6 makes it. 1 % of the data changes in scattered pages, all of it just before the stop.
+`downtime_ratio` compares the time for which the service is down with that of a whole copy.
+1 % of the data changes in scattered pages, all of it just before the stop.
 The data is random, and the hosts are on an ext4 file system in memory.
 """
 

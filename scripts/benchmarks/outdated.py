@@ -1,4 +1,4 @@
-"""Counts the requests of `shoal outdated` in the access log of Debian's registry.
+"""Count the requests of `shoal outdated` in the access log of Debian's registry.
 
 Each app has an image of its own, and shares that of its database with all others. A third of
 the apps' tags have moved, and another third have a newer version.

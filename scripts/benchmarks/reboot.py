@@ -7,7 +7,9 @@ PostgreSQL runs on a replicated volume, and its client records each acknowledged
 all      `shoal node reboot --all`, and each node's tasks before it and two minutes after it
 leader   `shoal sandbox reboot` of the leader, while it holds the floating IP
 
-Failed requests are listed with their times, and the hosts' logs are kept in build/reboot.
+A simulated host only restarts its processes, so a real reboot takes longer. A request fails
+after 10 s. Failed requests are listed with their times, and the hosts' logs are kept in
+build/reboot.
 """
 
 import json

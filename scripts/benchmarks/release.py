@@ -10,6 +10,7 @@ scale      the requests triple; writes to the store under steady load
 cpu        the same with a target for CPU
 wake       one request, and 200 at once, to an app that is asleep
 
+A deploy's time counts from when the canary serves, and a rollback's from the command's start.
 Each part has its target, and `met` says whether every round reached it.
 """
 

@@ -1,9 +1,11 @@
 """Measure three real managers and etcd with many simulated agents, at several cluster sizes.
 
-Each agent has its own certificate, gRPC connection and 10 tasks. Every step reports its time,
-and the processor time of the managers, of etcd, of the managers' real agents and of the
-simulated agents, which all share this machine. `growth` divides the figures of the largest
-cluster by those of the smallest.
+Each agent has its own certificate, gRPC connection and 10 tasks. It starts no containers, and
+reports each task as running at once. The heartbeat is `--heartbeat` seconds instead of 1.
+
+Every step reports its time, and the processor time of the managers, of etcd, of the managers'
+real agents and of the simulated agents, which all share this machine. `growth` divides the
+figures of the largest cluster by those of the smallest.
 """
 
 import subprocess

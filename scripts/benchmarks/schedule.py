@@ -1,4 +1,7 @@
-"""Measure one pass of the scheduler: 100 new tasks in a very large cluster, in memory."""
+"""Measure one pass of the scheduler: 100 new tasks in a very large cluster, in memory.
+
+The time is that of the scheduler's decision, without a write to the store.
+"""
 
 import time
 from datetime import UTC, datetime

@@ -2,7 +2,8 @@
 
 Each round is compared with the same runtime alone, which starts the same containers right
 afterwards (`ratio`). The result is the median of the rounds. Figures that end in `_ms` are
-processor time for each container.
+processor time for each container. The runtime alone starts four containers at a time, with
+empty network namespaces.
 """
 
 import json

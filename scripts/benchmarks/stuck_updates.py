@@ -2,6 +2,7 @@
 
 Each version builds the same cluster in memory, at the same moment and in a process of its own.
 The figures are the milliseconds of one pass, for each reason why the new tasks get no node.
+The pass follows the crash of an unrelated task, and includes all wake rules and deciders.
 """
 
 import json

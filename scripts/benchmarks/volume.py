@@ -8,6 +8,7 @@
     failover    the time from a power cut of the primary to the first commit on the other node;
                 a checkpoint comes first, so that PostgreSQL does not replay the other parts
 
+Each run of pgbench takes 4 s, at scale 5.
 Each figure with a target says whether it is `met`. Those of `speed` hold below a load of 5.
 """
 

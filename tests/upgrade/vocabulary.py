@@ -79,7 +79,9 @@ def _measures() -> list[str]:
     sys.argv = ["bench", "--help"]
     with contextlib.redirect_stdout(io.StringIO()) as told, contextlib.suppress(SystemExit):
         importlib.import_module("scripts.benchmarks.command").main()
-    return re.findall(r"[\w-]+", re.findall(r"{(.*?)}", told.getvalue())[0])
+    if choices := re.search(r"{(.*?)}", told.getvalue()):  # the form of releases up to 0.7
+        return re.findall(r"[\w-]+", choices[1])
+    return re.findall(r"(?m)^    ([\w-]+)", told.getvalue())
 
 
 def messages() -> Words:

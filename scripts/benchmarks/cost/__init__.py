@@ -1,1 +1,4 @@
-"""The parts of `scripts/bench cost`: what a small server pays every day."""
+"""Measure what a small server pays every day, beside Docker Engine or an earlier Shoal.
+
+Parts that Docker has no counterpart for ignore `--swarm`.
+"""

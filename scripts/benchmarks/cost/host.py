@@ -3,6 +3,7 @@
 Each app has a network, a database and a site with a domain. Shoal gets the apps by `shoal
 deploy`. Swarm gets the same files by `docker stack deploy`, and a service with the same Traefik
 binary, which reads their labels. All hosts are measured at once, after each site has answered.
+The probes are `echo ok` in 30 containers, every 10 s instead of the default 30 s.
 
 The figures are those of the daemons, the containers' monitors and Traefik: CPU in percent of a
 core, with their ended children (the runtime and the probes), and memory as PSS in MB. Another

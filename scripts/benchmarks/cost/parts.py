@@ -1,8 +1,4 @@
-"""Measure what a small server pays every day, beside Docker Engine or an earlier Shoal.
-
-Each part is a module of `scripts/benchmarks/cost`, which describes its method. Parts that
-Docker has no counterpart for ignore `--swarm`.
-"""
+"""The parts of `scripts/bench cost`. The module of each part describes its method."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

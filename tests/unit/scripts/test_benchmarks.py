@@ -2,7 +2,9 @@
 
 import pytest
 
-from scripts.benchmarks.command import exit_status
+from scripts.benchmarks import loss
+from scripts.benchmarks.command import exit_status, main
+from scripts.benchmarks.cost import host
 from scripts.benchmarks.regression import BASELINE, PREVIOUS_RELEASE, verdict, verdicts
 from scripts.benchmarks.tools.comparison import by_runtime, summary, take_turns
 from scripts.benchmarks.tools.docker_engine import checked_version
@@ -94,3 +96,17 @@ def test_docker_version_is_read_without_debians_suffix():
 def test_old_or_unknown_docker_version_is_refused(output):
     with pytest.raises(SystemExit, match="need Docker Engine 28 or newer"):
         checked_version(output)
+
+
+@pytest.mark.parametrize(
+    ("words", "described"),
+    [([], loss.__doc__.splitlines()[0]), (["loss"], loss.__doc__), (["cost"], host.__doc__)],
+    ids=["list", "benchmark", "part"],
+)
+def test_help_describes_benchmarks_by_their_docstrings(monkeypatch, capsys, words, described):
+    monkeypatch.setattr("sys.argv", ["bench", *words, "--help"])
+
+    with pytest.raises(SystemExit, match="0"):
+        main()
+
+    assert " ".join(described.split()) in " ".join(capsys.readouterr().out.split())
