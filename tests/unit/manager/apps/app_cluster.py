@@ -369,4 +369,14 @@ def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], Non
             finally:
                 stop_listening()
 
-    return virtual_test(run)
+    async def run_with_plain_failure() -> None:
+        """A failed assertion would be shown at the end of three nested exception groups."""
+        try:
+            await run()
+        except ExceptionGroup as group:
+            failure: Exception = group
+            while isinstance(failure, ExceptionGroup) and len(failure.exceptions) == 1:
+                (failure,) = failure.exceptions
+            raise failure from failure.__cause__
+
+    return virtual_test(run_with_plain_failure)
