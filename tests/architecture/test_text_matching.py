@@ -296,7 +296,7 @@ def _names(place: str) -> set[str]:
 
 def test_only_the_table_and_adapters_match_message_text(found) -> None:
     others = {place: lines for place, lines in found.items() if not _names(place) & PERMITTED}
-    assert others == {}, "decide by a type: see the mechanisms in CONTRIBUTING.md"
+    assert others == {}, "decide by a type: see docs/design/mechanisms.md"
 
 
 def test_each_permitted_adapter_still_matches_text(found) -> None:
