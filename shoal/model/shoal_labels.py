@@ -159,7 +159,7 @@ server is busy. By default, only a
 """
 BACKUP_WAIT = "shoal.backup.wait"
 """Service label (`10m`): How long a deploy or update of the app [waits for its
-backup](docs/reference/apps.md#backups-before-an-update). If several services of the app set
+backup](docs/reference/rollbacks.md#backups-before-an-update). If several services of the app set
 it, the longest time applies. `--backup-wait` overrides it.
 """
 RESTORE_TEST = "shoal.backup.test"

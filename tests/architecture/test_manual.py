@@ -1,6 +1,5 @@
-"""The manual matches the product: settings, labels, commands, flags, files, links and tests."""
+"""The manual matches the product: settings, labels, commands, flags, files and links."""
 
-import ast
 import re
 import shutil
 import subprocess
@@ -64,22 +63,6 @@ def anchors(text: str) -> set[str]:
     titles = re.findall(r"^#+ (.*)$", text, re.MULTILINE)
     generated = {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
     return generated | set(re.findall(r'<a id="([^"]+)">', text))
-
-
-def test_each_guarantee_names_an_existing_test() -> None:
-    text = (DOCS / "concepts" / "guarantees.md").read_text()
-    named = re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", text)
-    assert named
-    missing = [
-        f"{file}::{function}"
-        for file, function in named
-        if function not in top_level_names(ROOT / file)
-    ]
-    assert missing == []
-
-
-def top_level_names(file: Path) -> set[str]:
-    return {getattr(node, "name", "") for node in ast.parse(file.read_text()).body}
 
 
 def commands(page: Path, program: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 A newer image may migrate data for good, so an app with data keeps its public images. But CI
 jobs push to a tag and deploy it, and must not succeed with the old code. See
-docs/reference/apps.md#tags-that-have-moved.
+docs/reference/rollbacks.md#tags-that-have-moved.
 """
 
 from collections.abc import Iterable, Iterator

@@ -12,7 +12,7 @@ from shoal.model.shoal_labels import unknown_label
 
 PREFIX = "io.shoal.release."
 SHARE_LABEL = f"{PREFIX}share"
-"""Service label (`10%`): A [canary's](docs/reference/apps.md#canary-settings) share of
+"""Service label (`10%`): A [canary's](docs/reference/canaries.md#canary-settings) share of
 visitors.
 """
 DURATION_LABEL = f"{PREFIX}duration"

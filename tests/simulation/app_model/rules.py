@@ -1,4 +1,4 @@
-"""What each command does according to the seven rules of `docs/concepts/apps.md`.
+"""What each command does according to rules 6 to 10 of `docs/concepts/apps.md`.
 
 This module, `state`, `versions` and `specs` are the oracle, and import no product code.
 """
@@ -21,7 +21,7 @@ class App(State):
         return None if self._is_half_way() else (lacking, bool(lacking) and name in self.failed)
 
     def is_partly_updated(self) -> bool | None:
-        """Rule 7."""
+        """Rule 6."""
         if self.steps or self._is_half_way():
             return None
         worker, web = self.specs.values()
@@ -98,7 +98,7 @@ class App(State):
             self._begin("edit", specs, "auto")
 
     def rollback(self) -> None:
-        """Rule 2. It is refused if it has nothing to do, except once after a failure."""
+        """Rule 8. It is refused if it has nothing to do, except once after a failure."""
         before = vars(self.copy(self.maybe))
         if (version := self._way_back()) is not None:
             self.rollback_to(version.number)
@@ -175,7 +175,7 @@ class App(State):
                 self.restart(service)
         self.reverted |= {service}
 
-    # Commands that change settings: rule 3
+    # Commands that change settings: rule 10
 
     def store(self, values: Mapping[str, str]) -> None:
         """What has failed the running rollout counts as failed until that ends."""
@@ -242,7 +242,7 @@ class App(State):
         running = self._running(service).values()
         return spec._replace(**{name: running[name] for name in (*self.failed, "domain")})
 
-    # Commands that change the scale: rule 1
+    # Commands that change the scale: rule 7
 
     def scale(self, service: str, replicas: int) -> None:
         for specs in (self.specs, self.last_good):

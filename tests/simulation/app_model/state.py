@@ -425,7 +425,7 @@ class State:
         return is_ahead and (self._is_holding() or step.phase == "undoing")
 
     def _fail_update(self, service: str) -> None:
-        """Rule 4."""
+        """Rule 9."""
         own, on_trial = {service: self.specs[service]}, self.on_trial[service]
         writers = filter(None, map(self.versions.numbered, reversed(on_trial)))
         same = {version.number for version in takewhile(lambda v: v.has(own), writers)}

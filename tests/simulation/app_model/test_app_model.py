@@ -1,4 +1,4 @@
-"""Apps follow their seven rules, in random histories and in those that once broke one."""
+"""Apps follow rules 6 to 10, in random histories and in those that once broke one."""
 
 from collections import Counter
 from pathlib import Path

@@ -95,7 +95,7 @@ class Versions(tuple[Version, ...]):
         return next(meant, found[0] if found else None)
 
     def behind(self, specs: Specs) -> frozenset[str]:
-        """Rule 7."""
+        """Rule 6."""
         code = self.code_of(specs)
         same = (version for version in reversed(self) if version.code == code)
         if version := self.having(specs) or next(same, None):
@@ -114,7 +114,7 @@ class Versions(tuple[Version, ...]):
         return False
 
     def worked(self, specs: Specs, has_attempt: bool) -> list[Version]:
-        """Rule 2. A partly updated app counts if a hotfix or a rollback gave it its release.
+        """Rule 8. A partly updated app counts if a hotfix or a rollback gave it its release.
 
         A deploy counts beside a service that it has not tried, until that gets another release.
         """
@@ -137,7 +137,7 @@ class Versions(tuple[Version, ...]):
         return [v for v in good if (not v.behind or v.code in hotfixes) and is_proven(v)]
 
     def kept(self, specs: Specs) -> set[Release]:
-        """Rule 5."""
+        """Rule 8."""
         worked = self.worked(specs, has_attempt=False)
         releases = {version.code: version.release for version in reversed(worked)}
         return set(list(releases.values())[:KEPT_RELEASES])

@@ -1,4 +1,4 @@
-"""Plays a history in the world of `tests.simulation.releases`, and checks the five rules."""
+"""Plays a history in the world of `tests.simulation.releases`, and checks rules 1 to 5."""
 
 import asyncio
 import random
