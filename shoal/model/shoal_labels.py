@@ -159,8 +159,8 @@ server is busy. By default, only a
 """
 BACKUP_WAIT = "shoal.backup.wait"
 """Service label (`10m`): How long a deploy or update of the app [waits for its
-backup](docs/reference/rollbacks.md#backups-before-an-update). If several services of the app set
-it, the longest time applies. `--backup-wait` overrides it.
+backup](docs/reference/rollbacks.md#backups-before-an-update). If several services of the app
+set it, the longest time applies. `--backup-wait` overrides it.
 """
 RESTORE_TEST = "shoal.backup.test"
 """Service label (`false`): Turns off [restore tests](docs/reference/backups.md#restore-tests)

@@ -69,7 +69,7 @@ class Sign(Enum):
         " it with `service_completed_successfully`."
     )
     REACHABLE = "It has a published port, a domain or another route."
-    MEMBER = "It is a [member of a cluster](services.md#members-of-a-cluster)."
+    MEMBER = "It is a [member of a cluster](clustered-software.md#members-of-a-cluster)."
     AWAITED_SETUP = (
         "Another service depends on it with `service_healthy`, but it may be a setup step: it"
         " has no `restart` key, and has not run for 10 minutes yet. Unlike other servers, it"

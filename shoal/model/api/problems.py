@@ -79,14 +79,15 @@ class ProblemKind(StrEnum):
     """
     TASK_FAILED = "task-failed"
     """A task exited, and none runs in its place; or the last run of a [cron
-    job](docs/reference/jobs-and-servers.md#cron-schedules) failed. As a warning: a [first start was
-    interrupted](docs/reference/services.md#interrupted-first-starts).
+    job](docs/reference/jobs-and-servers.md#cron-schedules) failed. As a warning: a [first start
+    was interrupted](docs/reference/services.md#interrupted-first-starts).
     """
     ROLLOUT_STUCK = "rollout-stuck"
     """A rollout is paused, or one of its new tasks does not start and reports no error."""
     BELOW_REPLICAS = "below-replicas"
     """Outside a rollout, a task does not start and reports no error. Also a warning if a [cron
-    job's](docs/reference/jobs-and-servers.md#cron-schedules) run lasts two periods of its schedule.
+    job's](docs/reference/jobs-and-servers.md#cron-schedules) run lasts two periods of its
+    schedule.
     """
     ROLLED_BACK = "rolled-back"
     """An update or canary was rolled back within the last day."""

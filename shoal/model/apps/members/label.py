@@ -8,8 +8,8 @@ from shoal.model.spec.service import ServiceSpec
 CLUSTER_KEY = "x-shoal-cluster"
 CLUSTER_LABEL = "io.shoal.cluster"
 """Service label (`NAME`): The service's [member
-group](docs/reference/clustered-software.md#members-of-a-cluster) in its app, or `false` for none. Set by
-`x-shoal-cluster`.
+group](docs/reference/clustered-software.md#members-of-a-cluster) in its app, or `false` for
+none. Set by `x-shoal-cluster`.
 """
 NO_GROUP = "false"
 _NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
