@@ -23,7 +23,7 @@ def test_release_tier_leaves_out_no_folder_and_no_marker():
 def test_ci_tier_runs_each_test_in_exactly_one_step(folder):
     steps = [step for step in ci_tier() if f"tests/{folder}" in step.command]
     for is_alone, is_shared in product([False, True], repeat=2):
-        marks = {"alone": is_alone, "shared_cluster": is_shared, "release": False}
+        marks = {"alone": is_alone, "shared_cluster": is_shared, "slow": False}
         assert sum(eval(step.words()[-1], marks) for step in steps) == 1, (is_alone, is_shared)
 
 

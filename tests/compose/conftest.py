@@ -16,7 +16,7 @@ _APP_NUMBERS = count(1)
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    for marker in (pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)):
+    for marker in (pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(900)):
         item.add_marker(marker)
 
 

@@ -143,7 +143,7 @@ async def test_writes_wait_for_a_silent_copy_until_the_sink_and_catch_up(nodes: 
     assert b.files() == {1: b"paused", 2: b"one copy"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_restarted_server_refuses_the_old_key(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -159,7 +159,7 @@ async def test_restarted_server_refuses_the_old_key(nodes: Nodes) -> None:
     await write
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_server_without_its_key_keeps_its_link_and_accepts_no_other(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -174,7 +174,7 @@ async def test_server_without_its_key_keeps_its_link_and_accepts_no_other(nodes:
     assert await compare(a, b) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_checkpoint_clears_writes_only_after_it_has_announced_them(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -190,7 +190,7 @@ async def test_checkpoint_clears_writes_only_after_it_has_announced_them(nodes: 
     assert flushed.await_count == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_catch_up_fails_if_its_link_is_replaced(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -211,7 +211,7 @@ async def test_catch_up_fails_if_its_link_is_replaced(nodes: Nodes) -> None:
     assert await compare(a, b) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_new_agent_finds_the_processes_and_sees_them_crash(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)

@@ -58,7 +58,7 @@ async def test_compaction_frees_pages_without_further_writes(
     await until(small_store.usage, lambda usage: usage.data <= 1_000_000, 20, pause=0.05)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [50_000, 500_000])
 @pytest.mark.parametrize("removed_first", [True, False])
 async def test_maintenance_makes_a_full_store_writable_again(

@@ -196,7 +196,7 @@ async def test_watch_from_a_past_revision_delivers_whole_txns(
     assert len(response.events) == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_catching_up_watch_reports_only_delivered_revisions(
     store: kv.KV, root: bytes
 ) -> None:

@@ -13,7 +13,7 @@ from tests.polling import until
 __all__ = ["make", "parent", "program", "pytestmark", "rootfs", "runtime"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_container_that_outlives_an_oom_kill_has_survived_it(
     runtime: OciRuntime, make: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -292,7 +292,7 @@ async def test_slow_attached_client_is_dropped_without_blocking_others(
     assert said[STDOUT].endswith(b"\n1000000400000\n")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(120)
 async def test_process_waits_for_its_own_slow_client(runtime: OciRuntime, make: Make) -> None:
     config, size = ContainerConfig(open_stdin=True, stdin_once=True), 12 << 20

@@ -25,7 +25,7 @@ from tests.polling import until
 
 __all__ = ["make", "parent", "program", "rootfs", "runtime"]
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(60)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(60)]
 
 
 @pytest.fixture(autouse=True)

@@ -110,7 +110,7 @@ def test_deployer_is_denied_host_access(cluster: Cluster, laptop: BuildKitClient
         directory.rmdir()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deployer_is_denied_macvlan_networks_and_volume_passwords(
     cluster: Cluster, laptop: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -187,7 +187,7 @@ def test_deployer_cannot_build_with_host_network(
     assert "Untagged" in docker(laptop, "rmi access-built")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_deployer_cannot_replace_the_image_of_a_privileged_service(
     cluster: Cluster, laptop: BuildKitClient, tmp_path: Path
 ) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.cluster import Cluster, container_of
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 HOSTS = ("m1", "w1")
 LAN = "10.129.7.0/24"

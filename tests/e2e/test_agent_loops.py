@@ -20,7 +20,7 @@ from tests.servers.tls_authority import TlsAuthority
 from tests.tools import tool
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 ROWS = [name for name in LOOPS if name not in NEED_A_PLUGIN]
 OUTER = ("membership", "task")

@@ -82,7 +82,7 @@ def inside(cluster: Cluster, host: str, service: str, script: str) -> str:
     return cluster.docker(host, "exec", container, "sh", "-c", script, check=False).strip()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("removed_afterwards")
 def test_own_names_and_fixed_addresses_work_across_nodes(
     cluster: Cluster, tmp_path: Path

@@ -39,7 +39,7 @@ def create(cluster: Cluster, app: str, key: str, node: str, *flags: str) -> None
     eventually(lambda: cluster.docker("m1", "service", "logs", f"{app}_{key}"), bool)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_of_a_removed_app_have_all_its_services_and_no_others(two: Cluster) -> None:
     create(two, "shop", "web", "m1")
     create(two, "shop", "db", "w1")
@@ -94,7 +94,7 @@ def test_logs_are_searched_and_keep_their_bytes(two: Cluster) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> None:
     def log_config(key: str, *flags: str) -> str:
         create(two, "logged", key, "m1", *flags)
@@ -131,7 +131,7 @@ def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> 
     assert settings() == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_follower_of_a_busy_task_gets_each_line_once_across_a_restart_of_its_agent(
     two: Cluster, tmp_path: Path
 ) -> None:
@@ -165,7 +165,7 @@ def test_follower_of_a_busy_task_gets_each_line_once_across_a_restart_of_its_age
     assert found[:-1] == [str(number) for number in range(1, len(found))]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_warn_once_about_a_node_that_is_down(two: Cluster) -> None:
     for key, node in (("web", "m1"), ("db", "w1"), ("cache", "w1")):
         create(two, "blog", key, node)

@@ -16,7 +16,7 @@ from tests.integration.s3_server import KEYS, s3_server
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 DOCKERFILE = """FROM scratch
 COPY busybox /bin/busybox

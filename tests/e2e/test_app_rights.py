@@ -162,7 +162,7 @@ def test_token_survives_pasting_and_a_dead_manager(world: World) -> None:
     assert f"{worker} port {token.port}: connect: connection refused; using" in done.stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_revoked_token_loses_its_streams_and_is_told_why(world: World, tmp_path: Path) -> None:
     user = User(
         world.cluster, as_root(world.cluster, "token", "create", "old", "-a", OWN), tmp_path
@@ -230,7 +230,7 @@ def crossing_services(other: Mapping[str, list[str]], name: str) -> Iterator[dic
         yield service_with(labels=labels)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> None:
     user, before = world.user, world.state()
     for spec in crossing_services(world.own, "own"):
@@ -283,7 +283,7 @@ def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> Non
     assert world.state() == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_compose_file_cannot_name_another_apps_objects(world: World) -> None:
     """See https://github.com/portainer/portainer/issues/11835."""
 
@@ -310,7 +310,7 @@ def test_compose_file_cannot_name_another_apps_objects(world: World) -> None:
             assert not world.leaks(name, answer), answer
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_build_reads_and_renames_no_image_or_cache_of_another_app(
     world: World, tmp_path: Path
 ) -> None:
@@ -337,7 +337,7 @@ def test_build_reads_and_renames_no_image_or_cache_of_another_app(
     world.cluster.docker("m1", "rmi", "kiosk-try")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_forbidden_image_name_is_refused_before_the_build(world: World, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN false\n")
 
@@ -353,7 +353,7 @@ def test_forbidden_image_name_is_refused_before_the_build(world: World, tmp_path
     succeeds(deploy({"build": ".", "image": f"{OWN}-new:1"}, "--dry-run"))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_apps_of_two_tokens_share_no_cache_mount_or_step(world: World, tmp_path: Path) -> None:
     step = "RUN --mount=type=secret,id=key cp /run/secrets/key /text"
     service = {"build": {"context": ".", "secrets": ["key"]}, "deploy": {"replicas": 0}}
@@ -377,7 +377,7 @@ def test_apps_of_two_tokens_share_no_cache_mount_or_step(world: World, tmp_path:
     assert outputs == {VICTIM: CONTENT * 2, OWN: "owntext" * 2}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_pulled_image_needs_the_users_own_login(world: World, tmp_path: Path) -> None:
     cluster, (name, password) = world.cluster, LOGIN
     with registry_on(cluster, "m1", tmp_path, port=5029, needs_login=True) as registry:
@@ -404,7 +404,7 @@ def with_execs(world: World) -> World:
     return world
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None:
     """The control of the next test: its requests are right, and there is something to leak."""
     without_names = {
@@ -435,7 +435,7 @@ def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None
     assert not silent, "\n".join(map(str, silent))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_no_route_shows_or_changes_another_app(world: World) -> None:
     before, failures, tried = with_execs(world).state(), [], set()
     for request, status in table(world):

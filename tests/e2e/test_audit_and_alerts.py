@@ -129,7 +129,7 @@ def test_crash_alert_includes_logs_and_is_resolved(
     assert alert["id"] in shoal(cluster, "alerts", "--all")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_child_that_is_killed_for_memory_in_a_running_task_is_alerted(
     cluster: Cluster, webhook: HttpReceiver
 ) -> None:

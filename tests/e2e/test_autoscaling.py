@@ -89,7 +89,7 @@ def test_requests_and_cpu_add_replicas_and_a_user_overrides_them(folder: Folder)
     eventually(partial(counts, cluster), lambda found: found["worker"] == 2, 300, pause=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_scale_down_loses_no_request(folder: Folder) -> None:
     web = WEB | {"x-shoal-scale": {"max": 3, "requests": 100}}
     deploy(folder, web=web | {"deploy": {"replicas": 3}})

@@ -22,7 +22,7 @@ from tests.e2e.volume_jobs import Bench
 from tests.polling import eventually
 from tests.servers.stallable_share import stallable_share
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 CGROUPS = cgroups.detect()
 SLEEP = ("--stop-signal=KILL", "busybox", "sleep", "9999")

@@ -18,7 +18,7 @@ from tests.badinput.values import refusal_fault
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 SHARE = 250
 MEGABYTE = 1 << 20

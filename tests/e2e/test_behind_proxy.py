@@ -14,7 +14,7 @@ from tests.polling import eventually
 from tests.servers.haproxy import FORGED, haproxy
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
 
 VISITOR = "127.0.9.7"
 CURL = ("curl", "-sk", "-m", "10", "--noproxy", "*", "-w", "%{http_code}")

@@ -122,7 +122,7 @@ def _built(host: Cluster, context: Path) -> str:
     return host.docker("m1", "build", "-q", str(context))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_agent_crash_during_build_leaves_no_containers(host: Cluster, tmp_path: Path) -> None:
     (tmp_path / "Dockerfile").write_text("FROM busybox\nRUN sleep 50\n")
     command = ["docker", "-H", host.hosts["m1"]["docker_host"], "build", str(tmp_path)]

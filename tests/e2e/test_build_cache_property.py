@@ -20,7 +20,7 @@ from tests.e2e.build_changes import BUILDKIT_CHANGES, CHANGES, LAYERED_COPIES, P
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:

@@ -7,7 +7,7 @@ import pytest
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.unit.agent.images.crafting import entry, tar
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 
 DEEP = "d/" * 1100
 

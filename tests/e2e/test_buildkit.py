@@ -95,7 +95,7 @@ def test_check_flag_lints_without_building(client: BuildKitClient, tmp_path: Pat
     assert "no warnings found" in client.buildx("build", "--check", skip, str(tmp_path))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["bake", "compose"])
 def test_services_share_directory_and_build_on_each_other(
     host: Cluster, client: BuildKitClient, tmp_path: Path, program: str

@@ -62,7 +62,7 @@ def test_exported_cache_restores_all_stages(
     forget(host, image)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_inline_cache_restores_steps_of_its_image(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:
@@ -77,7 +77,7 @@ def test_inline_cache_restores_steps_of_its_image(
     assert host.docker("m1", "inspect", "-f", "{{.Id}}", name) == first
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_missing_cache_source_and_ignored_export_error_pass(
     client: BuildKitClient, context: Path, registry: str
 ) -> None:
@@ -91,7 +91,7 @@ def test_missing_cache_source_and_ignored_export_error_pass(
     assert "use a path of ASCII characters" in done.stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_image_with_the_same_large_copy_twice_is_cached_saved_and_pulled(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:

@@ -32,7 +32,7 @@ def test_only_referenced_files_are_transferred(
     assert host.docker("m1", "run", "--rm", "files:1").split() == ["two.txt"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_onbuild_triggers_get_the_whole_context(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -78,7 +78,7 @@ def test_named_contexts_replace_images_and_stages(
     ]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_add_host_and_network_none_apply_to_run(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -96,7 +96,7 @@ def test_add_host_and_network_none_apply_to_run(
     assert client.build(tmp_path, "files:6", "--network=none").returncode == 0
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_only_changed_files_are_transferred_again(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -113,7 +113,7 @@ def test_only_changed_files_are_transferred_again(
     assert sorted(found.split()) == ["new"] + ["old"] * 298
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("who_dies", ["client", "agent"])
 def test_interrupted_transfer_leaves_no_files(
     host: Cluster, client: BuildKitClient, tmp_path: Path, who_dies: str
@@ -146,7 +146,7 @@ def test_interrupted_transfer_leaves_no_files(
     assert host.docker("m1", "run", "--rm", "files:9", "cat", "/all/held") == who_dies
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_contexts_are_fetched_from_http_urls(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -186,7 +186,7 @@ def test_contexts_are_fetched_from_http_urls(
     assert host.docker("m1", "run", "--rm", "files:8").split() == ["remote", "remote", "single"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_no_cache_filter_rebuilds_only_named_stage(
     client: BuildKitClient, tmp_path: Path
 ) -> None:

@@ -25,7 +25,7 @@ from tests.e2e.dockerfile_cases import (
     Case,
 )
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 _FILES = {
     "a.txt": "a",

@@ -60,7 +60,7 @@ def test_only_final_images_are_listed(
     host.docker("m1", "rmi", built["containerimage.digest"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_docker_and_oci_archives_can_be_loaded(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
@@ -91,7 +91,7 @@ def registry(host: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
         yield address
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_oci_layout_works_as_output_and_as_context(
     host: Cluster, client: BuildKitClient, context: Path, tmp_path: Path
 ) -> None:
@@ -112,7 +112,7 @@ def test_oci_layout_works_as_output_and_as_context(
     assert (tmp_path / "out/link").read_text() == "1\n"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_pushed_manifest_has_annotations(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:

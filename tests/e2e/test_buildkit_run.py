@@ -28,7 +28,7 @@ def build(client: BuildKitClient, directory: Path, dockerfile: str, *flags: str)
     return done.stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_run_mounts_files_from_stages_and_context(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -141,7 +141,7 @@ def test_ssh_agent_is_forwarded_to_run(
     assert "exit code: 4" in client.build(context, "", f"--ssh=default={ssh_agent}").stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_run_network_none_works_and_host_needs_entitlement(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -202,7 +202,7 @@ def test_cache_mounts_persist_and_can_be_listed_and_pruned(
     assert result() == ["5", "755"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("who_dies", ["client", "agent"])
 def test_run_step_writes_no_secret_to_disk_and_leaks_no_mount(
     host: Cluster, client: BuildKitClient, tmp_path: Path, who_dies: str

@@ -53,7 +53,7 @@ def repository(host: Cluster, tmp_path: Path) -> Iterator[str]:
             server.kill()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_git_over_ssh_uses_client_key(
     host: Cluster, client: BuildKitClient, repository: str, tmp_path: Path
 ) -> None:

@@ -30,7 +30,7 @@ COPY said /
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_only_needed_stages_run_and_in_parallel(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -55,7 +55,7 @@ def test_only_needed_stages_run_and_in_parallel(
     }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failed_stage_cancels_other_stages(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -77,7 +77,7 @@ def test_circular_stage_dependency_is_rejected(client: BuildKitClient, tmp_path:
     assert "need each other" in done.stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stage_images_are_removed_with_final_image(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:

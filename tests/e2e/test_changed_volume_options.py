@@ -16,7 +16,7 @@ from tests.e2e.test_service_volumes import SLEEPER, await_no_container, inside, 
 from tests.polling import eventually
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module")

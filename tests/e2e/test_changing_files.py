@@ -19,7 +19,7 @@ from tests.polling import eventually
 
 __all__ = ["app", "scheduled"]
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1800)]
 
 BACKUPS = 20
 IMAGE = "stores:1"

@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 
-pytestmark = [pytest.mark.root, pytest.mark.release, needs_ssh_hosts, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, needs_ssh_hosts, pytest.mark.timeout(600)]
 DATABASE = "10.0.1.50"
 """In the subnet that Swarm gives to its first overlay network."""
 

@@ -173,7 +173,7 @@ def test_drain_moves_tasks_to_other_nodes(cluster: Cluster) -> None:
 
 @pytest.mark.usefixtures("web")
 @pytest.mark.alone
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_daemon_killed_in_turn_disturbs_no_container(cluster: Cluster) -> None:
     # Containers on the drained node may still be stopping.
     before = eventually(lambda: cluster.containers_of("web"), lambda found: len(found) == 20)

@@ -17,7 +17,7 @@ from tests.e2e.mesh_network import closed_udp_port, nft
 from tests.e2e.ssh_hosts import PASSWORD, needs_ssh_hosts, ssh_hosts
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.release, needs_ssh_hosts, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, needs_ssh_hosts, pytest.mark.timeout(900)]
 CREATE = "cluster", "create", "ubuntu@m1", "m2", "inner", "--mesh-port", "m2=51900"
 DOCKER_CONFIG = '{"currentContext": "elsewhere"}'
 MANAGERS = dict.fromkeys(("m1", "m2", "m3"), "manager")

@@ -19,7 +19,7 @@ from tests.polling import eventually
 from tests.tools import tool
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.release, needs_ssh_hosts, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, needs_ssh_hosts, pytest.mark.timeout(900)]
 
 DOCKERFILE = """FROM scratch
 COPY busybox /bin/busybox

@@ -7,7 +7,7 @@ import pytest
 
 from tests.e2e.test_data_upgrade import node, shop  # noqa: F401 - fixtures
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 INDEX_FILE = "SELECT pg_relation_filenode('orders_pkey')"
 OUTDATED = """SELECT count(*) FROM pg_database WHERE datallowconn

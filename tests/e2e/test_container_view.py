@@ -18,7 +18,7 @@ from tests.polling import eventually
 from tests.tools import tool
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 LOOK = "test -e /.dockerenv && echo with || echo without"
 

@@ -107,7 +107,7 @@ def start_clone(cluster: Cluster, original: str, clone: str) -> dict[str, str]:
     return db
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_copy_of_a_worker_is_refused_and_can_leave() -> None:
     with running_db(1, 2, "w1") as cluster:
         db = start_clone(cluster, "w1", "w2")
@@ -116,7 +116,7 @@ def test_copy_of_a_worker_is_refused_and_can_leave() -> None:
         assert cluster.containers_on("w1", "db") == db
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
 def test_copy_stays_out_over_restarts_and_a_moved_disk_works(flags: tuple[str, ...]) -> None:
     with running_db(1, 2, "w1", *flags) as cluster:
@@ -137,7 +137,7 @@ def test_copy_stays_out_over_restarts_and_a_moved_disk_works(flags: tuple[str, .
         assert not copy_problems(cluster)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
 def test_stopped_original_takes_its_node_back(flags: tuple[str, ...]) -> None:
     with running_db(1, 2, "w1", *flags) as cluster:
@@ -153,7 +153,7 @@ def test_stopped_original_takes_its_node_back(flags: tuple[str, ...]) -> None:
         await_db(cluster, "w1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
 def test_copy_of_a_manager_never_starts_its_store(flags: tuple[str, ...]) -> None:
     with running_db(3, 1, "m2", *flags) as cluster:
@@ -169,7 +169,7 @@ def test_copy_of_a_manager_never_starts_its_store(flags: tuple[str, ...]) -> Non
         await_write(cluster)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
 def test_moved_disk_of_a_manager_votes_again(flags: tuple[str, ...]) -> None:
     with running_db(3, 1, "m2", *flags) as cluster:
@@ -183,7 +183,7 @@ def test_moved_disk_of_a_manager_votes_again(flags: tuple[str, ...]) -> None:
         await_write(cluster)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_moved_disk_of_a_manager_starts_if_the_quorum_needs_it() -> None:
     with running_db(2, 1, "m2", "--mesh") as cluster:
         copy_disk(cluster, "m2", "w1")
@@ -192,7 +192,7 @@ def test_moved_disk_of_a_manager_starts_if_the_quorum_needs_it() -> None:
         await_db(cluster, "w1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_moved_disk_of_a_manager_can_be_unlocked_while_the_others_are_off() -> None:
     with running_db(2, 1, "m2", "--mesh") as cluster:
         cluster.docker("m1", "swarm", "update", "--autolock=true")
@@ -208,7 +208,7 @@ def test_moved_disk_of_a_manager_can_be_unlocked_while_the_others_are_off() -> N
         await_write(cluster)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_waiting_manager_stays_off_after_it_rejects_a_restore() -> None:
     with running_db(2, 1, "m2", "--mesh") as cluster:
         cluster.sandbox("kill", "m1")
@@ -238,7 +238,7 @@ def test_waiting_manager_stays_off_after_it_rejects_a_restore() -> None:
         assert not is_waiting()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("managers", [1, 2])
 def test_last_manager_works_on_a_new_address(managers: int) -> None:
     with running_db(managers, 2, "w2") as cluster:
@@ -258,7 +258,7 @@ def test_last_manager_works_on_a_new_address(managers: int) -> None:
         eventually(lambda: len(cluster.containers_on("w2", "db")), (2).__eq__, 90)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_hosts_that_were_copied_before_they_joined_are_separate_nodes() -> None:
     with running_db(1, 2, "m1") as cluster:
         cluster.docker("w1", "swarm", "leave")
@@ -275,7 +275,7 @@ def test_hosts_that_were_copied_before_they_joined_are_separate_nodes() -> None:
         assert not copy_problems(cluster)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @needs_ssh_hosts
 def test_repair_reconnects_managers_that_all_boot_with_new_addresses() -> None:
     with running_mesh(2, 2) as hosts:

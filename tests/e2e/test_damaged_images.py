@@ -9,7 +9,7 @@ from tests.damage.file_damage import zeroed
 from tests.e2e.test_shared_images import await_logs
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 DOCKERFILE = """FROM busybox
 COPY text /text

@@ -22,7 +22,7 @@ from tests.e2e.test_lost_hosts import running
 from tests.e2e.test_restore import is_stored
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(900)]
 
 RIGHT = "ACCOUNT=4000"
 

@@ -15,7 +15,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 COMMAND = ["sh", "-c", "echo start >>/data/starts; exec sleep 9999"]
 

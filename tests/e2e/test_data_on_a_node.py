@@ -16,7 +16,7 @@ from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 SERVICE = {
     "image": "busybox",

@@ -54,7 +54,7 @@ def test_upgrade_to_new_mount_path_keeps_content_and_old_files(shop):
     assert shop.volumes == ["shop_data", "shop_data.pg18"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_each_of_two_upgrades_can_be_undone_and_redone(shop):
     import_postgres(shop.cluster, "m1", "postgres:13")
     shop.env["POSTGRES_INITDB_ARGS"] += " --auth-local=md5"
@@ -82,7 +82,7 @@ def test_each_of_two_upgrades_can_be_undone_and_redone(shop):
     assert shop.major == 17
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_schema_public_keeps_owner_and_rights_across_version_15(shop):
     changes = {
         "untouched": "",
@@ -111,7 +111,7 @@ def test_schema_public_keeps_owner_and_rights_across_version_15(shop):
     assert (shop.major, shop.sql(read)) == (17, before)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failed_upgrades_leave_old_version_running(shop):
     import_postgres(shop.cluster, "m1", "postgres:13")
     content = shop.create(13)
@@ -140,7 +140,7 @@ def test_failed_upgrades_leave_old_version_running(shop):
     assert shop.content == content
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_project_folder_with_other_files_and_changed_password_is_upgraded(shop):
     shop.source = "./pgdata"
     shop.env["PGDATA"] = f"{HOME}/data/main"
@@ -155,7 +155,7 @@ def test_project_folder_with_other_files_and_changed_password_is_upgraded(shop):
     assert shop.inside("sh", "-c", f"cat {HOME}/notes $PGDATA/server.crt") == "kept\ntoo"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_new_server_that_fails_after_swap_is_not_rolled_back_by_itself(shop):
     content = shop.create(17)
     without_network = "pg_isready -h 127.0.0.1 && ! test -e /sys/class/net/eth0"
@@ -167,7 +167,7 @@ def test_new_server_that_fails_after_swap_is_not_rolled_back_by_itself(shop):
     assert (shop.major, shop.content) == (17, content)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_rollback_takes_old_files_and_restores_other_volumes_from_backup(
     shop, tmp_path_factory
 ):
@@ -200,7 +200,7 @@ def test_rollback_takes_old_files_and_restores_other_volumes_from_backup(
     shop.shoal("backup", "schedule", "--no-volumes")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("images")
 def test_upgrade_on_full_disk_leaves_old_version_running(tmp_path):
     with small_disk(0, megabytes=1800) as hosts:

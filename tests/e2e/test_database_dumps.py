@@ -12,7 +12,7 @@ from tests.e2e.images import database_images as images
 from tests.e2e.volume_jobs import HOST, Bench
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 PGDATA = "/var/lib/postgresql/data"
 BUSYBOX = (

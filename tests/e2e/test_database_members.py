@@ -13,7 +13,7 @@ from tests.e2e.test_exact_copies import app, scheduled  # noqa: F401 - fixtures
 from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 GALERA = """[mysqld]
 wsrep_on=ON

@@ -18,7 +18,7 @@ from tests.e2e.images import database_images as images
 from tests.e2e.test_risky_changes import APP, Shell
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 
 def test_printed_steps_change_the_password(cluster: Cluster, tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from tests.e2e.images import database_images as images
 from tests.e2e.test_database_dumps import PGDATA, bench, shared_bench  # noqa: F401 - fixtures
 from tests.e2e.volume_jobs import HOST, Bench
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 CONTENT = """
 CREATE SCHEMA shop; CREATE SCHEMA extra; CREATE ROLE app;

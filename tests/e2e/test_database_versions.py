@@ -14,7 +14,7 @@ from tests.e2e.test_risky_changes import APP, Shell
 from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 HOME = "/var/lib/postgresql"
 DATA = f"{HOME}/data"

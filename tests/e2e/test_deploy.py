@@ -17,7 +17,7 @@ from tests.polling import eventually
 from tests.systems import as_on_macos
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 
 class Folder:

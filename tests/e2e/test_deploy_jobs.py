@@ -26,7 +26,7 @@ from tests.loopback import free_port
 from tests.polling import eventually
 from tests.servers.git_server import git_server
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 SERVICE = {
     "command": ["sleep", "3600"],

@@ -109,7 +109,7 @@ def test_deploy_and_failed_deploy_lose_no_request(folder: Folder) -> None:
     assert "web was rolled back" in output
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deploy_cuts_no_response_that_pauses_after_its_headers(folder: Folder) -> None:
     """The pause is what an overloaded host does to any server, now and then."""
     respond = (

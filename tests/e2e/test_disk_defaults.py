@@ -34,7 +34,7 @@ def test_new_host_limits_container_logs(cluster: Cluster) -> None:
     assert log_options("--log-opt", "max-size=1g") == {"max-size": "1g"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_unreferenced_built_image_is_deleted(cluster: Cluster, tmp_path: Path) -> None:
     folder = Folder(cluster, tmp_path, "m1")
 

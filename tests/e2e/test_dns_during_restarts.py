@@ -14,7 +14,7 @@ from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.upgrade.switching import check_no_daemon_failed
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 @pytest.fixture

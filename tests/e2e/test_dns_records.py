@@ -62,7 +62,7 @@ def test_records_follow_a_drain_and_leave_the_zone_as_it_was(pair: Cluster, knot
     assert knot.records() == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_wildcard_take_over_pause_and_a_dead_node(
     pair: Cluster, knot: Knot, tmp_path: Path
 ) -> None:

@@ -48,7 +48,7 @@ def addresses(host: Cluster, container: str) -> dict[str, tuple[str, str]]:
     }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_container_keeps_its_ip_addresses_while_they_are_free(host: Cluster) -> None:
     host.docker("m1", "network", "create", *_DUAL_STACK, "red")
     run(host, "web", "--stop-signal", "KILL")
@@ -68,7 +68,7 @@ def test_container_keeps_its_ip_addresses_while_they_are_free(host: Cluster) -> 
     assert pings(host, "other", "web")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_ipv6_link_local_works_and_disable_ipv6_removes_address(host: Cluster) -> None:
     host.docker("m1", "network", "create", *_DUAL_STACK, "red")
     run(host, "one", "--network", "red", "--mac-address", "02:42:ac:11:00:02")
@@ -99,7 +99,7 @@ def test_mac_address_is_kept_when_the_network_mode_is_an_id(host: Cluster) -> No
     assert endpoints(host, "web")["red"]["MacAddress"] == "02:42:ac:11:00:42"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_link_alias_resolves_only_on_its_network(host: Cluster) -> None:
     for network in ("red", "blue"):
         host.docker("m1", "network", "create", network)

@@ -74,7 +74,7 @@ def test_broken_anchor_fails_the_build(tmp_path: Path) -> None:
     assert run_generator(tmp_path / "pages", tmp_path / "built") != 0
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_search_finds_a_guide_on_a_phone(url: str) -> None:
     with chromium() as browser:
         page = browser.new_page(viewport={"width": _PHONE_WIDTH, "height": 800})

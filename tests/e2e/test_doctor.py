@@ -92,7 +92,7 @@ def test_healthy_host_has_no_problems(cluster: Cluster, doctor: Doctor) -> None:
             assert said[f"{host['address']} is reachable through VXLAN (UDP port 4789)"] == "ok"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_dropping_firewall_chain_is_reported_until_fixed(
     cluster: Cluster, doctor: Doctor
 ) -> None:
@@ -106,7 +106,7 @@ def test_dropping_firewall_chain_is_reported_until_fixed(
     assert problems(doctor()) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_forward_drop_with_docker_user_chain_is_no_problem(
     cluster: Cluster, doctor: Doctor
 ) -> None:
@@ -119,7 +119,7 @@ def test_forward_drop_with_docker_user_chain_is_no_problem(
                 " iptables -F DOCKER-USER; iptables -X DOCKER-USER")  # fmt: skip
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_blocked_vxlan_traffic_is_reported(cluster: Cluster, doctor: Doctor) -> None:
     with rules(cluster, "type filter hook input priority -20; udp dport 4789 drop;"):
         found = problems(doctor())

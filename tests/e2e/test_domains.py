@@ -206,7 +206,7 @@ def test_containers_of_docker_run_are_listed_without_tasks(site: Site) -> None:
     ]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_dashboard_outlives_its_first_manager(site: Site) -> None:
     token = json.loads(site.log_in(code=site.code())[1])["token"]
     site.cluster.sandbox("kill", site.first)

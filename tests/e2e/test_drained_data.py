@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.test_container_data import Project
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 COMPOSE = """
 name: queue

@@ -15,7 +15,7 @@ from tests.e2e.test_damaged_store import await_status, damage, said, state
 from tests.e2e.test_lost_hosts import running
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(900)]
 
 
 def tasks_on_worker(hosts: MeshCluster) -> list[str]:

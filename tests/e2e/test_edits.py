@@ -19,7 +19,7 @@ from tests.tools import tool
 
 # A Traefik that gets no processor time misses its 2 s limit for connecting, and answers 504.
 pytestmark = [
-    *(pytest.mark.release, pytest.mark.root, pytest.mark.alone, pytest.mark.e2e),
+    *(pytest.mark.slow, pytest.mark.root, pytest.mark.alone, pytest.mark.e2e),
     pytest.mark.timeout(900),
 ]
 

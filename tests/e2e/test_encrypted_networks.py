@@ -104,7 +104,7 @@ def test_traffic_between_nodes_is_encrypted_and_survives_agent_restart(sealed: C
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_task_waits_with_an_error_while_wireguard_port_is_in_use(sealed: Cluster) -> None:
     netns = f"/run/netns/{sealed.hosts['w1']['netns']}"
     words = ("--constraint", "node.hostname==w1")

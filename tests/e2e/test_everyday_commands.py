@@ -113,7 +113,7 @@ def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
     eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_detached_commands_go_on_after_their_client(shoal):
     late = "until test -e /data/go; do sleep 0.2; done; echo $0 > /data/$0"
     shoal("exec", "-d", "--index", "1", "db", "sh", "-c", late, "exec")
@@ -124,7 +124,7 @@ def test_detached_commands_go_on_after_their_client(shoal):
     assert "not found" in shoal("exec", "-d", "db", "missing", status=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "meant"),
     [
@@ -141,7 +141,7 @@ def test_mistyped_name_suggests_the_near_one(shoal, line, meant):
     assert f"did you mean {meant}?" in shoal(*line.split(), status=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_run_loses_no_output_when_the_reader_is_slow(shoal):
     size = 24 << 20
     command = f"head -c {size} /dev/zero"
@@ -174,7 +174,7 @@ def test_run_has_a_terminal_and_ends_with_its_client(shoal):
     eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_run_without_a_terminal_outlives_its_client_but_not_an_interrupt(shoal):
     script = "echo begun; until [ -e /data/go ]; do sleep 0.2; done; echo finished"
 
@@ -197,7 +197,7 @@ def test_run_without_a_terminal_outlives_its_client_but_not_an_interrupt(shoal):
     shoal("app", "stop", name)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_run_outlives_a_lost_ssh_session_but_not_the_reader_of_its_output(shoal):
     script = "until [ -e /data/done ]; do echo working; sleep 0.2; done; exit 3"
 

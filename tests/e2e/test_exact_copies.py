@@ -17,7 +17,7 @@ from tests.e2e.images.database_engines import DatabaseApp
 from tests.e2e.volume_jobs import HOST
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 ENGINES = {
     "postgres": engines.POSTGRES,

@@ -20,7 +20,7 @@ __all__ = ["bucket"]
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_volume_is_backed_up_to_s3_in_parts(
     cluster: Cluster, bucket: Destination, monkeypatch: pytest.MonkeyPatch
 ) -> None:

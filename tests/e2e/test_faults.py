@@ -89,7 +89,7 @@ def moved_unreported(cluster: Cluster) -> set[str]:
     return {task["id"] for task in tasks if moved.match(task.get("reason", ""))}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
     """No other container restarts or stops, and each daemon is restarted once."""
     create(cluster, "still", 10)
@@ -130,7 +130,7 @@ def test_update_completes_while_each_daemon_is_killed(cluster: Cluster) -> None:
     eventually(lambda: len(cluster.containers_of("roll")), lambda count: count == 12)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_tasks_stay_on_a_live_host_whose_daemons_are_down(cluster: Cluster) -> None:
     """The outage exceeds the grace period, but the host's kernel still responds."""
     create(cluster, "still", 10)
@@ -147,7 +147,7 @@ def test_tasks_stay_on_a_live_host_whose_daemons_are_down(cluster: Cluster) -> N
     assert cluster.tasks("m1", "still") == tasks
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_no_acknowledged_service_is_lost_while_leaders_die(cluster: Cluster) -> None:
     """Services are created through another manager while two leaders are killed."""
     made: list[str] = []
@@ -179,7 +179,7 @@ def test_no_acknowledged_service_is_lost_while_leaders_die(cluster: Cluster) -> 
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_partitioned_worker_loses_its_tasks_and_is_reconciled(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     before = cluster.containers_of("web")
@@ -199,7 +199,7 @@ def test_partitioned_worker_loses_its_tasks_and_is_reconciled(cluster: Cluster) 
     assert not originals & set(cluster.containers_of("web"))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_pinned_task_survives_an_outage_and_power_cuts_use_no_attempts(
     cluster: Cluster,
 ) -> None:
@@ -217,7 +217,7 @@ def test_pinned_task_survives_an_outage_and_power_cuts_use_no_attempts(
     eventually(lambda: cluster.containers_of("db"), lambda found: found not in ({}, before))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_worker_has_no_old_containers_after_a_power_cut(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     old = set(cluster.containers_on("w2", "web"))
@@ -231,7 +231,7 @@ def test_worker_has_no_old_containers_after_a_power_cut(cluster: Cluster) -> Non
     assert not old & set(cluster.docker("w2", "ps", "-q", "--no-trunc").split())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_partition_between_two_managers_does_not_affect_tasks(cluster: Cluster) -> None:
     create(cluster, "web", 5)
     before = cluster.containers_of("web")
@@ -245,7 +245,7 @@ def test_partition_between_two_managers_does_not_affect_tasks(cluster: Cluster) 
     assert cluster.containers_of("web") == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_lost_quorum_is_reported_and_containers_keep_running(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     before = cluster.containers_of("web")
@@ -278,7 +278,7 @@ def test_lost_quorum_is_reported_and_containers_keep_running(cluster: Cluster) -
     assert kept.items() <= now.items()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cluster_recovers_from_a_power_cut_of_all_hosts(cluster: Cluster) -> None:
     create(cluster, "web", 10)
     for host in HOSTS:
@@ -290,7 +290,7 @@ def test_cluster_recovers_from_a_power_cut_of_all_hosts(cluster: Cluster) -> Non
     eventually(lambda: len(cluster.containers_of("web")), lambda count: count == 10)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_force_new_cluster_recovers_from_lost_quorum(cluster: Cluster) -> None:
     """One manager continues alone; the others rejoin as workers and are promoted."""
     create(cluster, "web", 10)

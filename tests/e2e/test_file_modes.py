@@ -14,7 +14,7 @@ from tests.e2e.images.database_images import POSTGRES_17, import_postgres
 from tests.polling import eventually
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 USES_TLS = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()"
 

@@ -22,7 +22,7 @@ from tests.e2e.host_registry import LOGIN, registry_on
 from tests.polling import until
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 ROWS = Table()
 row = ROWS.row

@@ -9,7 +9,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.examples.example import MARKS, Example
 from tests.e2e.images.database_images import POSTGRES, import_postgres
 
-pytestmark = [*MARKS, pytest.mark.release]
+pytestmark = [*MARKS, pytest.mark.slow]
 TABLES = 10
 COUNT = "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"
 DATABASE = {

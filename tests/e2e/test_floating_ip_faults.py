@@ -15,7 +15,7 @@ from tests.e2e.mesh_network import ip
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan, serving
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.fixture(scope="module", params=[(), ("--mesh",)], ids=["lan", "mesh"])

@@ -17,7 +17,7 @@ from tests.tools import tool
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import FOURTH, TODAY, earlier
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 NODES = ("w1", "m1", "w2")
 

@@ -125,7 +125,7 @@ def test_copied_file_is_served_through_forwarded_port(laptop, tmp_path):
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_many_connections_share_one_ssh_login(laptop, tmp_path, monkeypatch):
     (tmp_path / "run").mkdir()
     path = laptop.variables["DOCKER_HOST"].removeprefix("unix://")
@@ -134,7 +134,7 @@ def test_many_connections_share_one_ssh_login(laptop, tmp_path, monkeypatch):
     assert (tmp_path / "log").read_text().count("Accepted publickey") == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_token_has_the_rights_of_exec_and_is_audited(cluster, laptop, tmp_path):
     token = laptop.run("token", "create", "--app", APP)[0]
     try:
@@ -155,7 +155,7 @@ def test_token_has_the_rights_of_exec_and_is_audited(cluster, laptop, tmp_path):
         laptop.json("deploy", PRIVILEGED="false")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_forward_follows_replaced_task_and_outlives_refusals(laptop):
     with laptop.forwarding() as port, laptop.forwarding(81) as closed:
         assert "already in use" in laptop.refusal("forward", "web", f"{port}:80")
@@ -167,7 +167,7 @@ def test_forward_follows_replaced_task_and_outlives_refusals(laptop):
         assert b"404" in get(connect(port), "passwd")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cp_follows_the_path_rules_of_docker(laptop, tmp_path):
     write_files(tmp_path, {"data/sub/a": "a"})
     source = tmp_path / "data"
@@ -199,7 +199,7 @@ def test_cp_follows_the_path_rules_of_docker(laptop, tmp_path):
         assert reason in laptop.refusal("cp", *paths)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cp_names_each_replica(laptop, tmp_path):
     web = {"image": "busybox", "init": True, "command": "sleep 999", "deploy": {"replicas": 2}}
     laptop.run("deploy", "-a", "pair", "-f-", stdin=json.dumps({"services": {"web": web}}))
@@ -213,7 +213,7 @@ def test_cp_names_each_replica(laptop, tmp_path):
         laptop.run("rm", "pair", "--yes")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_json_reports_plans_and_failures(laptop, tmp_path):
     planned = laptop.json("deploy", "--dry-run", ROOT="/none")
     assert planned["Result"] == "planned"

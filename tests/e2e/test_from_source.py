@@ -7,7 +7,7 @@ import pytest
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 DOCKERFILE = """# syntax=docker/dockerfile:1
 FROM busybox AS tools

@@ -9,7 +9,7 @@ from tests.e2e.plugins.test_managed import directory
 from tests.e2e.small_disk import SmallDisk, small_disk
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 WAITS = "trap 'exit 3' TERM; while :; do sleep 1 & wait; done"
 

@@ -59,7 +59,7 @@ def test_push_goes_live_bad_push_alerts_and_branch_has_a_url_while_it_exists(sit
     assert shop.page(url) == ""
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_https_needs_the_token_and_never_shows_it(site) -> None:
     blog = GitApp(*site, "blog")
     blog.repository.push(project("one"))
@@ -78,7 +78,7 @@ def test_https_needs_the_token_and_never_shows_it(site) -> None:
     assert (blog.get("git"), blog.page(), blog.containers()) == (None, "one", containers)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_monorepo_with_submodule_restarts_only_for_its_own_changes(site) -> None:
     wiki = GitApp(*site, "wiki")
     theme = wiki.server.create("acme/theme")
@@ -104,7 +104,7 @@ def test_monorepo_with_submodule_restarts_only_for_its_own_changes(site) -> None
     assert (wiki.versions(), wiki.page()) == (versions, "one")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
     site, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
@@ -144,7 +144,7 @@ def test_owner_learns_why_a_commit_failed_and_a_viewer_reads_no_output(
     assert "shoal git logs gazette" in said(owner, "history gazette")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_risky_change_waits_for_yes(site) -> None:
     notes = GitApp(*site, "notes")
     notes.repository.push(project("one", volumes=["data:/data"]))
@@ -157,7 +157,7 @@ def test_risky_change_waits_for_yes(site) -> None:
     assert notes.page() == "two"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_app_from_a_laptop_keeps_the_values_of_its_env_file(site) -> None:
     diary = GitApp(*site, "diary")
     files = project("one", environment={"PW": "${PW:-changeme}"})
@@ -173,7 +173,7 @@ def test_app_from_a_laptop_keeps_the_values_of_its_env_file(site) -> None:
     assert "`shoal env set --app diary`" in failed["Message"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stopped_app_stays_stopped_and_rollback_lasts_until_the_next_push(site) -> None:
     forum = GitApp(*site, "forum")
     forum.repository.push(project("one"))
@@ -195,7 +195,7 @@ def test_stopped_app_stays_stopped_and_rollback_lasts_until_the_next_push(site) 
     assert forum.page() == "three"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
     news = GitApp(*site, "news")
     with registry_on(news.cluster, "m1", tmp_path) as registry:
@@ -212,7 +212,7 @@ def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
     assert news.page() == "two"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_push_keeps_out_an_image_that_was_rolled_back(site, tmp_path: Path) -> None:
     atlas = GitApp(*site, "atlas")
     with registry_on(atlas.cluster, "m1", tmp_path) as registry:
@@ -249,7 +249,7 @@ def publish_page(app: GitApp, image: str, folder: Path, page: str) -> None:
     docker("rmi", "-f", image)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_push_that_changes_a_database_s_password_warns_and_goes_live(site) -> None:
     store = GitApp(*site, "store")
 
@@ -266,7 +266,7 @@ def test_push_that_changes_a_database_s_password_warns_and_goes_live(site) -> No
     assert store.page() == "hush-new"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_build_gets_the_pushed_commit(site) -> None:
     news = GitApp(*site, "news")
     dockerfile = DOCKERFILE + "ARG SOURCE_COMMIT\nRUN printf %s $SOURCE_COMMIT >/www/commit\n"

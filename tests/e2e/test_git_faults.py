@@ -13,7 +13,7 @@ from tests.polling import eventually
 from tests.servers.git_server import GitServer
 
 pytestmark = [
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.alone,
     pytest.mark.root,
     pytest.mark.e2e,

@@ -95,7 +95,7 @@ def test_advised_command_lets_pushes_use_a_host_path_device_and_volume(site, tmp
     assert read(home, "web", script) == ["host", "two", "b"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_login_serves_pulls_and_base_images_of_its_repositories_only(site, tmp_path: Path):
     shop = GitApp(*site, "shop")
     with registry_on(shop.cluster, "m1", tmp_path, needs_login=True) as registry:
@@ -139,7 +139,7 @@ def test_login_serves_pulls_and_base_images_of_its_repositories_only(site, tmp_p
         assert f"login shop {registry}/api " in shop.push(newer)["Message"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_builds_with_grants_take_nothing_from_a_token_of_the_app(site, tmp_path: Path):
     lab = GitApp(*site, "lab")
     cached = "FROM busybox\nRUN --mount=type=cache,target=/c touch /c/{} && ls /c > /seen\n"
@@ -167,7 +167,7 @@ def test_builds_with_grants_take_nothing_from_a_token_of_the_app(site, tmp_path:
     assert "variable FLAGS" in lab.push(files | compose(**services))["Message"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_link_in_a_granted_directory_or_volume_opens_no_other_path(site, tmp_path: Path):
     app, named = GitApp(*site, "links"), {"data": {"name": "linked"}}
     write_files(tmp_path, {"granted/a": "a", "closed/a": "a"})
@@ -187,7 +187,7 @@ def test_link_in_a_granted_directory_or_volume_opens_no_other_path(site, tmp_pat
         assert (result["State"], why in result["Message"]) == ("failed", True), result
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_token_enters_no_container_with_a_granted_volume(site, tmp_path: Path):
     app, plain = GitApp(*site, "films"), {"image": "busybox"}
     web = plain | {"volumes": ["data:/data"]}

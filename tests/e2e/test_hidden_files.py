@@ -10,7 +10,7 @@ from tests.project_files import write_files
 
 __all__ = ["folder"]
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
 
 _DOCKERFILE = "FROM busybox\nCOPY src /www\nCOPY db /db\n"
 

@@ -12,7 +12,7 @@ from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 DOCKERFILE = """FROM scratch
 COPY busybox /bin/busybox

@@ -103,7 +103,7 @@ def test_moved_tag_is_updated_by_command_and_on_a_schedule(wiki: Wiki) -> None:
     assert "wiki is up to date" in wiki.shoal("update wiki")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stack_keeps_its_digest_and_stopped_service_and_survives_a_bad_image(
     wiki: Wiki,
 ) -> None:
@@ -132,7 +132,7 @@ def test_stack_keeps_its_digest_and_stopped_service_and_survives_a_bad_image(
     assert wiki.release() == "two"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_pulled_images_go_with_their_app_unless_a_user_has_them(wiki: Wiki) -> None:
     def present() -> set[str]:
         images = wiki.node.call("m1", "/images/json")
@@ -153,7 +153,7 @@ def test_pulled_images_go_with_their_app_unless_a_user_has_them(wiki: Wiki) -> N
     assert {previous, current, users} <= present()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deploy_keeps_out_an_image_that_was_rolled_back(wiki: Wiki) -> None:
     deploy = f"deploy -f {wiki.file} --name wiki"
     wiki.publish("one")

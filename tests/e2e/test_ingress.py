@@ -148,7 +148,7 @@ def test_an_update_loses_no_request(site: Site) -> None:
     eventually(site.curl, lambda answer: answer.startswith("demo/web:2"))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_routes_keep_working_and_updating_across_agent_restart(site: Site) -> None:
     cluster = site.cluster
     traefik, agent = pid_of(cluster, EDGE, "shoal-ingress"), cluster.pids(EDGE)["agent"]
@@ -172,7 +172,7 @@ def test_routes_keep_working_and_updating_across_agent_restart(site: Site) -> No
     assert pid_of(cluster, EDGE, "shoal-ingress") == traefik
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_task_keeps_running_until_traefik_with_stale_route_is_replaced(site: Site) -> None:
     cluster = site.cluster
     task = container_of(cluster, "m1", "site")
@@ -199,7 +199,7 @@ def test_traefik_has_cpu_priority(site: Site) -> None:
     assert details["HostConfig"]["CpuShares"] > 1024
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_replaced_traefik_closes_keep_alive_connections(site: Site) -> None:
     cluster = site.cluster
     old = container_of(cluster, EDGE, "shoal-ingress")

@@ -11,7 +11,7 @@ from tests.e2e.test_lost_hosts import running
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 _SERVER = "mkdir -p /tmp; echo hello >/tmp/index.html; exec httpd -f -vv -p 80 -h /tmp 2>&1"
 

@@ -13,7 +13,7 @@ from tests.e2e.upgraded_database import UPGRADE, Shop
 from tests.polling import eventually
 
 pytestmark = [
-    *(pytest.mark.release, pytest.mark.alone, pytest.mark.root, pytest.mark.e2e),
+    *(pytest.mark.slow, pytest.mark.alone, pytest.mark.root, pytest.mark.e2e),
     pytest.mark.timeout(1800),
 ]
 

@@ -12,7 +12,7 @@ from tests.e2e.firewall import firewall
 from tests.e2e.host_registry import registry_on
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(240)]
 
 STALL = "quota over 4 mbytes drop"
 

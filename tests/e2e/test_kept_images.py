@@ -9,7 +9,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.test_shared_images import build
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 
 @pytest.fixture(autouse=True)

@@ -12,7 +12,7 @@ from tests.e2e.cluster import Cluster, container_of
 from tests.polling import eventually
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 APP = "lab"
 WEB = """

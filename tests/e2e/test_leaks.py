@@ -31,7 +31,7 @@ from tests.e2e.leftovers import (
 )
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 NETWORKS = 5
 """Networks per round, each with one service."""

@@ -63,7 +63,7 @@ def test_containers_on_user_defined_network_resolve_each_other(host: Cluster) ->
     assert host.docker("m1", "network", "prune", "-f").split()[-2:] == ["red", "blue"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_network_connect_enables_dns_in_running_bridge_container(
     host: Cluster,
 ) -> None:
@@ -224,7 +224,7 @@ def test_network_can_be_created_after_its_container(host: Cluster) -> None:
     host.docker("m1", "network", "rm", "later")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_restart_retries_overlay_attachment_until_manager_responds(cluster: Cluster) -> None:
     cluster.docker("m1", "network", "create", "-d", "overlay", "--attachable", "wide")
     run(cluster, "lasting", "--network", "wide", "--restart", "always", on="w1")
@@ -272,7 +272,7 @@ def test_standalone_containers_join_attachable_networks(cluster: Cluster) -> Non
     cluster.docker("m1", "network", "rm", "wide", "shut")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_links_provide_names_and_environment_variables(host: Cluster) -> None:
     run(host, "db", "--expose", "5432", "-e", "MODE=fast")
     run(host, "web", "--link", "db:store")

@@ -13,7 +13,7 @@ from tests.e2e.examples.example import MARKS, PATIENCE, Example
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [*MARKS, pytest.mark.release]
+pytestmark = [*MARKS, pytest.mark.slow]
 SERVER = "mkdir -p /www; cp /run/secrets/word /www/index.html; exec httpd -f -h /www"
 PROJECT = {
     "services": {

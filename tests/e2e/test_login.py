@@ -75,7 +75,7 @@ def test_login_saves_the_cluster_until_the_user_is_removed(ann: Colleague) -> No
     assert "the login of login-ann was revoked" in ann.run("ps", status=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_login_that_fails_saves_nothing(ann: Colleague) -> None:
     revoked = (ann.home / "keys/login.txt").read_text()
     token = parse_token(text := ann.issued("update", "login-other", "--certificate"))
@@ -92,7 +92,7 @@ def test_login_that_fails_saves_nothing(ann: Colleague) -> None:
     assert not ann.saved.exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_login_replaces_only_the_same_user_s_login(ann: Colleague) -> None:
     key = ann.cluster.docker("m1", "info", "--format={{.Swarm.Cluster.ID}}").strip()
     with_ssh = {"name": "prod", "id": key, "nodes": [{"node_id": "a", "url": "ssh://root@a"}]}
@@ -110,7 +110,7 @@ def test_login_replaces_only_the_same_user_s_login(ann: Colleague) -> None:
     assert not list((ann.saved / "logins").iterdir())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("pasted", ["wrapped", "longer than a terminal's line"])
 def test_prompt_takes_the_whole_paste_without_echo(ann: Colleague, pasted: str) -> None:
     text = (ann.home / "keys/login.txt").read_text().strip()
@@ -134,7 +134,7 @@ def test_prompt_takes_the_whole_paste_without_echo(ann: Colleague, pasted: str) 
         assert not select.select([terminal], [], [], 0)[0]  # nothing is left for the shell
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_login_learns_added_and_removed_managers(ann: Colleague) -> None:
     token = parse_token(ann.issued("update", "login-other", "--certificate", "--app", "shop"))
     first = token.addresses[:1]

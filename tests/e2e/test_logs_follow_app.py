@@ -80,7 +80,7 @@ def unpadded(output: str) -> list[str]:
     return [name.rstrip() + bar + text for name, bar, text in parts]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_have_the_canary_and_services_that_come_and_go(
     one: Cluster, tmp_path: Path
 ) -> None:
@@ -135,7 +135,7 @@ def test_logs_take_several_services_times_levels_and_context(
     assert "add --grep" in blog.shoal("logs", "-C2", status=1)[0]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_follower_gets_each_line_once_across_restarts(one: Cluster, tmp_path: Path) -> None:
     wiki = Project(one, tmp_path, "wiki")
     wiki.deploy(web="started")

@@ -37,7 +37,7 @@ def await_down(hosts: MeshCluster, node: str) -> None:
     eventually(lambda: hosts.run("m1", *inspect).stdout.strip(), "down".__eq__)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_reinstalled_host_gets_the_labels_of_its_node() -> None:
     with running(1, 1) as hosts, ssh_hosts(hosts.plan) as laptop:
         assert not hosts.run_shoal("m1", "node", "label", "w1", "disk=ssd").returncode
@@ -58,7 +58,7 @@ def test_manager_that_is_left_recovers_the_quorum() -> None:
         await_nodes(hosts, "m1", "m1 Ready manager", "m2 Down")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--mesh",)])
 def test_lost_managers_are_replaced(flags) -> None:
     managers = "m1 Ready manager", "m2 Ready manager"
@@ -92,7 +92,7 @@ def test_lost_managers_are_replaced(flags) -> None:
         assert labels_of(hosts, "w1") == {"disk": "ssd"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [(), ("--mesh",)])
 def test_newest_of_two_survivors_recovers_after_a_boot(flags) -> None:
     with running(5, 0, *flags) as hosts:

@@ -84,7 +84,7 @@ def remove_volumes(cluster: Cluster, node: str) -> list[str]:
     return volumes
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_getting_started(
     new_hosts: Cluster, tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:
@@ -97,7 +97,7 @@ def test_getting_started(
     [pages for pages in SEQUENCES if pages[0] not in (INSTALL, TUTORIAL)],
     ids=lambda pages: "+".join(page.stem for page in pages),
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_page(
     pages: list[Path],
     manual_cluster: Cluster,

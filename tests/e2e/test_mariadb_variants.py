@@ -9,7 +9,7 @@ from tests.e2e.images import database_images as images
 from tests.e2e.test_exact_copies import app, check_copy_under_writes, scheduled  # noqa: F401
 from tests.e2e.test_mysql_series import FILL, ask, back_up, check_objects
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 VARIABLES = engines.MYSQL.service["environment"]
 LINUXSERVER = engines.MARIADB._replace(

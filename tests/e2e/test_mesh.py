@@ -66,7 +66,7 @@ def test_names_ports_and_large_transfers_work_between_every_pair(sealed: Traffic
         sealed.large_file(client, server, megabytes=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_https_works_between_every_pair(sealed: Traffic, tmp_path: Path) -> None:
     with sealed.ingress(tool("traefik"), tmp_path / "ca.pem"):
         for client, server in PAIRS:
@@ -78,18 +78,18 @@ def test_logs_and_exec_reach_workers_behind_nat(sealed: Traffic) -> None:
         sealed.logs_and_exec("m1", worker)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_images_are_copied_between_every_pair(sealed: Traffic) -> None:
     for client, server in itertools.pairwise(("m1", "w1", "w2", "m1")):
         sealed.image(client, server)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_volume_moves_between_every_pair(sealed: Traffic) -> None:
     sealed.volume_move("m1", "w1", "w2", "m1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_relay_sees_only_ciphertext_of_the_traffic_it_relays(traffic: Traffic) -> None:
     mesh = traffic.cluster
     relay = (mesh.hosts["m1"]["netns"], mesh.device("m1"))
@@ -104,7 +104,7 @@ def test_relay_sees_only_ciphertext_of_the_traffic_it_relays(traffic: Traffic) -
     assert own.holds(traffic.text("w2").encode())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_traffic_continues_after_public_address_changes(traffic: Traffic) -> None:
     mesh = traffic.cluster
     home, address = mesh.plan.host("w1"), f"10.77.{mesh.plan.subnet}.201"
@@ -122,7 +122,7 @@ def test_traffic_continues_after_public_address_changes(traffic: Traffic) -> Non
         traffic.by_name("w2", "w1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_containers_reach_each_other_after_relay_loses_its_device(sealed: Traffic) -> None:
     mesh = sealed.cluster
     ip(mesh.hosts["m1"]["netns"], f"link delete {mesh.device('m1')}")
@@ -131,7 +131,7 @@ def test_containers_reach_each_other_after_relay_loses_its_device(sealed: Traffi
     mesh.await_ready()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_relayed_traffic_continues_while_all_daemons_are_stopped(sealed: Traffic) -> None:
     mesh = sealed.cluster
     target = mesh.mesh_address("w2")
@@ -144,7 +144,7 @@ def test_relayed_traffic_continues_while_all_daemons_are_stopped(sealed: Traffic
     mesh.await_paths()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cluster_boots_after_power_cut_without_a_clear_packet(traffic: Traffic) -> None:
     mesh = traffic.cluster
     addresses = {host: mesh.mesh_address(host) for host in mesh.hosts}

@@ -24,7 +24,7 @@ from tests.e2e.mesh_network import ip
 from tests.integration.network.lab import inside
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root]
+pytestmark = [pytest.mark.slow, pytest.mark.root]
 
 STATUS = shoal_routes.MESH_HOST_STATUS.path()
 

@@ -25,7 +25,7 @@ from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_returning_hosts import shoal_in_the_past
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.integration.network.sniffing import userspace_programs
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from tests.polling import eventually
 from tests.servers.acme_server import ORDERS, Pebble
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 DOMAIN, PORT = "shop.example.com", 18200
 IPV6_MTU_DISCOVER, IGNORE_ROUTE_MTU = 23, 3

@@ -179,7 +179,7 @@ networks: {fixed: {ipam: {config: [{subnet: 10.77.0.0/24}]}}}
 """
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_ended_services_run_neither_at_the_import_nor_at_a_deploy_nor_on_the_way_back(
     images: None, tmp_path: Path
 ) -> None:

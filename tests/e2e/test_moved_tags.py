@@ -10,7 +10,7 @@ from tests.e2e.cluster import container_of
 from tests.e2e.host_registry import registry_on
 from tests.e2e.test_image_updates import Wiki
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 wiki = test_image_updates.wiki
 

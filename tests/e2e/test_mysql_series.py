@@ -12,7 +12,7 @@ from tests.e2e.images.database_engines import DatabaseApp, Engine
 from tests.e2e.test_exact_copies import app, scheduled  # noqa: F401 - fixtures
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
 
 # A dump has `archive` before the system tables, and `shop` after them.
 FILL = """

@@ -126,13 +126,13 @@ def app(cluster: Cluster, tmp_path: Path) -> Iterator[App]:
         )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_single_task_has_the_address_of_its_names(app: App) -> None:
     app.deploy("node.hostname == w1")
     app.check("w1", app.address("db"))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_address_stays_through_moves_restarts_and_scaling(cluster: Cluster, app: App) -> None:
     app.deploy("node.hostname == w1", more=SIDECAR)
@@ -161,7 +161,7 @@ def test_address_stays_through_moves_restarts_and_scaling(cluster: Cluster, app:
     assert (app.source("m1"), app.resolve("tasks.db")) == (address, [address])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_first_task_of_an_image_with_a_volume_has_the_address(
     cluster: Cluster, app: App
 ) -> None:
@@ -177,7 +177,7 @@ def test_first_task_of_an_image_with_a_volume_has_the_address(
     assert app.web("wget -qO- db/cgi-bin/peer") == app.address("web")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 @pytest.mark.timeout(400)
 def test_address_stays_after_the_loss_of_its_node(cluster: Cluster, app: App) -> None:

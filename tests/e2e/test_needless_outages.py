@@ -11,7 +11,7 @@ from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.alone,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(300),

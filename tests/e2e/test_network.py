@@ -86,7 +86,7 @@ def test_virtual_ip_balances_across_all_tasks(net: Cluster) -> None:
     assert len({line.split()[2] for line in said.splitlines()}) == 5
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_tasks_reach_each_other_over_ipv4_and_ipv6(net: Cluster) -> None:
     form = (
         '{{with index .NetworkSettings.Networks "back"}}'
@@ -101,7 +101,7 @@ def test_tasks_reach_each_other_over_ipv4_and_ipv6(net: Cluster) -> None:
                 assert container[:12] in said, f"{client} to {target} on {host}: {said}"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_overlay_networks_are_isolated_from_each_other(net: Cluster) -> None:
     form = '{{with index .NetworkSettings.Networks "back"}}{{.IPAddress}}{{end}}'
     vip = vip_of(net, "peer", "back")
@@ -135,7 +135,7 @@ def known_words(cluster: Cluster, host: str, *words: str) -> set[str]:
     return {word for word in words if any(word.encode() in text for text in texts)}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_worker_without_a_task_receives_no_network_state(net: Cluster) -> None:
     """No response, file, device or rule mentions the network or its endpoints."""
     identity = net.docker("m1", "network", "create", "-d", "overlay", "apart")
@@ -175,7 +175,7 @@ def test_task_is_not_in_dns_until_healthy(net: Cluster) -> None:
     net.docker("m1", "service", "rm", "late")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["bridge", "vxlan"])
 def test_manually_deleted_network_device_is_recreated(net: Cluster, kind: str) -> None:
     netns = net.hosts["w2"]["netns"]
@@ -202,7 +202,7 @@ def test_manually_deleted_network_device_is_recreated(net: Cluster, kind: str) -
         )  # fmt: skip
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_connections_and_dns_survive_killed_agents(net: Cluster) -> None:
     """A virtual IP connection stays open; a DNS query is answered."""
     vip = vip_of(net, "peer", "back")
@@ -229,7 +229,7 @@ def test_connections_and_dns_survive_killed_agents(net: Cluster) -> None:
     everywhere(net, "peer")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_node_rejoins_its_networks_after_a_power_cut(net: Cluster) -> None:
     before = set(net.tasks("m1", "peer"))
     net.sandbox("kill", "w2")

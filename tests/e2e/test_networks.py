@@ -118,7 +118,7 @@ def test_network_inspect_shows_peers_services_and_containers(cluster: Cluster) -
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_tasks_on_swarm_scoped_macvlan_resolve_each_other(cluster: Cluster) -> None:
     config = ("--config-only", "--subnet", "10.68.0.0/24", "-o", "parent=eth0")
     cluster.docker("m1", "network", "create", *config, "conf")

@@ -171,7 +171,7 @@ def test_charts_show_a_services_usage_requests_and_restarts(two: Cluster) -> Non
     eventually(lambda: totals(node="m1")["memory"], lambda used: used > 0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
     def say(text: str) -> None:
         two.docker("w1", "exec", speaker, "sh", "-c", f"echo {text} >/proc/1/fd/1")
@@ -204,7 +204,7 @@ def test_logs_outlive_the_agent_the_task_and_the_service(two: Cluster) -> None:
     assert [line for line in printed if "w1" in line] == ["talk.w1 | after"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_invalid_and_catastrophic_search_patterns_are_rejected(two: Cluster) -> None:
     two.docker(*CREATE, "letters", "--mode=replicated-job", "busybox", "echo", "a" * 60 + "!")
     eventually(lambda: ask(two, "logs", service="letters")["Lines"], bool, pause=0.5)

@@ -49,7 +49,7 @@ def test_log_driver_and_options_control_docker_logs(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "quiet", "told")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_rotate_and_share_one_inotify_instance(host: Cluster) -> None:
     asked = ("max-size=20k", "max-file=2", "compress=true", "mode=non-blocking")
     limits = [word for option in asked for word in ("--log-opt", option)]
@@ -86,7 +86,7 @@ def test_privileged_container_gets_host_capabilities_and_devices(host: Cluster) 
     assert said.endswith("/dev/loop-control") == Path("/dev/loop-control").exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("flag", ["--privileged", "--cap-add=ALL", "--cap-add=SYS_BOOT"])
 def test_container_starts_without_the_capability_to_reboot(host: Cluster, flag: str) -> None:
     name = host.docker("m1", "run", "-d", flag, "busybox", "sleep", "99")
@@ -139,7 +139,7 @@ def test_containers_outlive_agent_and_host_process(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "lives", "ends")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_exec_survives_agent_restart(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "holds", "busybox", "sleep", "600")
     host.docker("m1", "exec", "-d", "holds", "sh", "-c", "sleep 4; exit 3")

@@ -42,7 +42,7 @@ def test_moved_tag_and_newer_versions_are_reported_without_a_pull(tmp_path):
         assert available in apps.shoal("outdated", "--no-cache")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stored_login_serves_only_its_own_service(tmp_path, tmp_path_factory, monkeypatch):
     home = tmp_path_factory.mktemp
     monkeypatch.setenv("DOCKER_CONFIG", str(home("docker")))
@@ -75,7 +75,7 @@ def test_stored_login_serves_only_its_own_service(tmp_path, tmp_path_factory, mo
         assert "cannot be reached" in down["Error"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_new_leader_repeats_neither_the_daily_check_nor_its_summary(tmp_path):
     with (
         published_apps(tmp_path, managers=3) as apps,

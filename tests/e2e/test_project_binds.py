@@ -124,7 +124,7 @@ def test_project_files_are_uploaded_and_app_writes_survive_deploys(folder: Folde
     assert folder.run(show).split() == ["1"] * 4 + ["app"] * 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_fresh_clone_takes_no_files_away_without_consent(folder: Folder) -> None:
     folder.write(web=service("./media:/media", "./conf:/conf:ro", "./key:/key:ro"))
     commit_files(folder.path, {"media/.keep": "", "conf/a": "1"})
@@ -146,7 +146,7 @@ def test_fresh_clone_takes_no_files_away_without_consent(folder: Folder) -> None
     assert folder.run("cat /media/photo /key /conf/a") == "112"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_edits_reach_a_written_volume_without_git(folder: Folder) -> None:
     folder.write(web=service("./config:/config", "./single:/single"))
     names = ("config/a.conf", "config/b.txt", "config/pg/PG_VERSION", "single")
@@ -177,7 +177,7 @@ def test_edits_reach_a_written_volume_without_git(folder: Folder) -> None:
     assert folder.run(show).split() == ["1", "2", "1", "2"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_settings_beside_large_data_are_updated_after_a_restore(
     folder: Folder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -197,7 +197,7 @@ def test_settings_beside_large_data_are_updated_after_a_restore(
     assert folder.run("cat /data/a.conf /data/log").strip() == "2app"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("images")
 def test_adding_read_only_frees_replicas_from_a_lost_node(tmp_path: Path) -> None:
     def write(mode: str) -> None:
@@ -235,7 +235,7 @@ def test_adding_read_only_frees_replicas_from_a_lost_node(tmp_path: Path) -> Non
         own.sandbox("down")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_data_of_a_stopped_container_is_copied_into_the_app(
     cluster: Cluster, folder: Folder
 ) -> None:
@@ -263,7 +263,7 @@ def test_data_of_a_stopped_container_is_copied_into_the_app(
     assert folder.run("cat /data/db/rows").split() == ["row", "new"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_host_alias_of_domain_survives_a_failed_first_deploy(folder: Folder) -> None:
     waiting = service(depends_on={"job": {"condition": "service_completed_successfully"}})
     folder.write(job=service(command=["false"]), web=waiting)

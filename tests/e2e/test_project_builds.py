@@ -178,7 +178,7 @@ def test_cancelled_build_stops_on_the_host(
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_cache_exports_to_private_registry_and_local_directory(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:
@@ -242,7 +242,7 @@ def test_static_site_falls_back_when_caddy_cannot_be_pulled(
     assert host.docker("m1", "run", "--rm", image.id, "sh", "-c", script) == "index.html\nhi"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_each_service_gets_its_own_build_on_the_new_base(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:
@@ -286,7 +286,7 @@ def test_build_after_no_cache_build_reuses_its_images(builds: Builds, tmp_path: 
     assert builds.run(project) == renewed
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_services_with_one_build_share_it_and_keep_their_names(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:

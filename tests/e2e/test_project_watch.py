@@ -137,7 +137,7 @@ async def test_sync_restart_and_exec_actions_reach_every_replica(
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_sync_leaves_files_with_an_app_that_changes_its_user(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -156,7 +156,7 @@ async def test_sync_leaves_files_with_an_app_that_changes_its_user(
         cluster.docker("m1", "rm", "-f", container)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deploy_with_watch_syncs_and_rebuilds_until_it_is_interrupted(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -62,7 +62,7 @@ def test_port_conflict_is_shown_in_service_ps_and_node_inspect(cluster: Cluster)
     cluster.docker("m1", "service", "rm", "shop")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_container_takes_one_port_of_a_range_and_service_takes_all(cluster: Cluster) -> None:
     with another_program(cluster, "w2", 8310):
         for name in ("one", "two"):

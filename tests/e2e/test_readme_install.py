@@ -33,7 +33,7 @@ CMD ["httpd", "-f", "-p", "8000", "-h", "/www"]
 """
 
 
-@pytest.fixture(params=[pytest.param("pip", marks=pytest.mark.release), "uv"])
+@pytest.fixture(params=[pytest.param("pip", marks=pytest.mark.slow), "uv"])
 def installed(request, tmp_path: Path) -> Path:
     """Run the README's command in a copy of the checkout, delete that, and return `shoal`."""
     clone, tools, uv = tmp_path / "clone", tmp_path / "tools", Path(sys.prefix, "bin/uv")

@@ -22,7 +22,7 @@ from tests.e2e.images.debian_image import import_debian_image
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 HOST = "notes.test"
 REQUESTS_A_SECOND = 20

@@ -122,7 +122,7 @@ def test_init_needs_valid_advertise_addr_with_two_interfaces(machine: Machine) -
         )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("port", [2377, 2378, 2384, 7946])
 def test_init_and_doctor_report_a_port_in_use(machine: Machine, port: int) -> None:
     script = (

@@ -9,7 +9,7 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
 HOSTS = ("m1", "w1")
 VPN = {"m1": "100.64.0.1", "w1": "100.64.0.2"}

@@ -146,7 +146,7 @@ def test_files_survive_conversion_move_drain_and_conversion_back(shop: Shop) -> 
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stale_copy_is_used_only_when_promoted(shop: Shop) -> None:
     shop.cluster.docker("w1", "volume", "create", "unused")
     assert "unused is replicated on w1 and" in shop.shoal(

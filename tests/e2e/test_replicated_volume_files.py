@@ -90,7 +90,7 @@ def attic(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
             app.remove()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_docker_commands_reach_the_files_on_the_primary_and_never_delete_a_copy(
     cluster: Cluster, attic: Attic
 ) -> None:
@@ -107,7 +107,7 @@ def test_docker_commands_reach_the_files_on_the_primary_and_never_delete_a_copy(
     assert attic.holders() == list(WORKERS)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_agent_responds_while_the_volume_is_stalled(cluster: Cluster, attic: Attic) -> None:
     primary, _ = attic.copies()
     container = attic.container()[1]
@@ -141,7 +141,7 @@ def back_up(attic: Attic, note: str) -> str:
     return storage
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_backup_of_a_snapshot_is_restored_into_both_copies(attic: Attic) -> None:
     storage = back_up(attic, "saved")
     attic.shoal("app", "restore", "--app", "attic", "--from", storage, "--no-backup", "--yes")
@@ -149,7 +149,7 @@ def test_backup_of_a_snapshot_is_restored_into_both_copies(attic: Attic) -> None
     assert attic.inside("cat /bin/note; stat -c %u /bin").split() == ["saved", "70"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_archive_is_written_from_a_snapshot_and_restored(attic: Attic) -> None:
     file = str(attic.directory / "archive")
     attic.copies()
@@ -160,7 +160,7 @@ def test_archive_is_written_from_a_snapshot_and_restored(attic: Attic) -> None:
     assert attic.inside("cat /bin/note") == "archived"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_restore_before_the_first_deploy_makes_two_copies(attic: Attic) -> None:
     storage = back_up(attic, "kept")
     attic.remove()

@@ -43,7 +43,7 @@ def await_unconfirmed(database: Database, primary: str) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_old_record_never_brings_back_old_data(database: Database, tmp_path: Path) -> None:
     cluster, file = database.cluster, str(tmp_path / "cluster.backup")
     old, new = database.await_two_copies()
@@ -67,7 +67,7 @@ def test_old_record_never_brings_back_old_data(database: Database, tmp_path: Pat
     database.check(new)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_writes_resume_after_one_of_two_managers_is_lost(database: Database) -> None:
     cluster = database.cluster
     primary, lost = database.await_two_copies()

@@ -24,7 +24,7 @@ SLOW_HEARTBEAT = "20s"
 
 pytestmark = [
     pytest.mark.root,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.alone,
     pytest.mark.timeout(3 * PATIENCE),
 ]

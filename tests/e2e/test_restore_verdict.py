@@ -12,7 +12,7 @@ from tests.e2e.upgraded_database import UPGRADE
 from tests.polling import eventually
 
 __all__ = ["node", "shop"]
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
 
 RESTORE = ("app", "restore", "shop", "--yes")
 

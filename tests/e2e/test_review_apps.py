@@ -16,7 +16,7 @@ from tests.e2e.test_deploys_without_gap import EDGE, ask
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(900)]
 
 APP = "store"
 FIRST, SECOND = review_app_name(APP, "feature/A"), review_app_name(APP, "pr-2")

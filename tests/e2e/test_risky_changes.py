@@ -142,7 +142,7 @@ def check_removal(shell: Shell) -> None:
     shell.cluster.docker("m1", "volume", "inspect", f"{APP}_data")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_renamed_folder_is_warned_of_and_a_copied_one_is_not(cluster: Cluster, tmp_path: Path):
     shell = Shell(cluster, tmp_path)
     shell.write()
@@ -157,7 +157,7 @@ def test_renamed_folder_is_warned_of_and_a_copied_one_is_not(cluster: Cluster, t
         shell.run(f"rm {APP} --volumes --yes")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deploy_that_lacks_a_stored_value_names_the_app_of_the_old_folder(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -193,7 +193,7 @@ def test_deploy_that_lacks_a_stored_value_names_the_app_of_the_old_folder(
         shell.run(f"rm {APP} --volumes --yes")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_new_database_password_needs_consent_without_a_terminal(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -12,7 +12,7 @@ from tests.polling import eventually
 
 __all__ = ["folder"]
 pytestmark = [
-    *(pytest.mark.root, pytest.mark.alone, pytest.mark.e2e, pytest.mark.release),
+    *(pytest.mark.root, pytest.mark.alone, pytest.mark.e2e, pytest.mark.slow),
     pytest.mark.timeout(600),
 ]
 

@@ -115,7 +115,7 @@ def test_failed_migration_is_undone_with_every_earlier_row(images, tmp_path: Pat
         assert wiki.sql(ROWS) == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.alone
 def test_rollback_outlasts_client_and_leader_and_can_be_undone(images, tmp_path: Path) -> None:
     with backed_up_wiki(tmp_path, 3) as wiki:

@@ -42,7 +42,7 @@ def test_reboot_moves_the_task_of_a_worker_and_waits_for_its_return(pair: Cluste
     assert pair.containers_on("m1", "web")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_reboot_takes_the_worker_and_then_the_only_manager(pair: Cluster) -> None:
     boots = [pair.boot_id(host) for host in HOSTS]
     said = shoal(pair, "m1", "node", "reboot", "--all")
@@ -54,7 +54,7 @@ def test_reboot_takes_the_worker_and_then_the_only_manager(pair: Cluster) -> Non
     assert "REBOOT" not in shoal(pair, "m1", "node", "ls")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_node_is_not_rebooted_while_dpkg_runs(pair: Cluster) -> None:
     boot, status = pair.boot_id("w1"), partial(shoal, pair, "m1", "node", "reboot", "--status")
     with ThreadPoolExecutor(1) as pool:
@@ -66,7 +66,7 @@ def test_node_is_not_rebooted_while_dpkg_runs(pair: Cluster) -> None:
         assert "Rebooted 1 node." in reboot.result()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_needed_reboots_only_the_host_with_a_marker(pair: Cluster) -> None:
     worker, manager = map(pair.boot_id, HOSTS)
     (pair.run_directory("w1") / "reboot-required").touch()
@@ -76,7 +76,7 @@ def test_needed_reboots_only_the_host_with_a_marker(pair: Cluster) -> None:
     assert "No node needs a reboot." in shoal(pair, "m1", "node", "reboot", "--needed")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_drain_returns_once_the_task_runs_on_the_other_node(pair: Cluster) -> None:
     (source,) = (host for host in HOSTS if pair.containers_on(host, "web"))
     (target,) = {*HOSTS} - {source}

@@ -10,7 +10,7 @@ from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 FILES = {
     "page": "hello\n",

@@ -6,7 +6,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e]
 
 
 def test_pull_error_mentions_missing_uplink(host: Cluster) -> None:

@@ -76,7 +76,7 @@ def test_sleeping_app_answers_200_simultaneous_requests(folder: Folder) -> None:
     assert answers == {"web 200 1"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_broken_deploy_to_sleeping_app_is_rolled_back(folder: Folder) -> None:
     deploy(folder, "1")
     await_sleep(folder.cluster)
@@ -88,7 +88,7 @@ def test_broken_deploy_to_sleeping_app_is_rolled_back(folder: Folder) -> None:
     assert ask(folder.cluster, "web") == "web 200 3"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_exec_wakes_app_and_keeps_it_awake(folder: Folder) -> None:
     deploy(folder, "1")
     await_sleep(folder.cluster)
@@ -97,7 +97,7 @@ def test_exec_wakes_app_and_keeps_it_awake(folder: Folder) -> None:
 
 
 @pytest.mark.parametrize("pause", [0, IDLE, IDLE + 3])
-@pytest.mark.release
+@pytest.mark.slow
 def test_slow_request_keeps_app_awake(folder: Folder, pause: int) -> None:
     cluster = folder.cluster
     deploy(folder, "1")
@@ -116,7 +116,7 @@ def test_slow_request_keeps_app_awake(folder: Folder, pause: int) -> None:
             assert response.read().endswith(b"late")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_request_does_not_start_stopped_app(folder: Folder) -> None:
     cluster = folder.cluster
     deploy(folder, "1")

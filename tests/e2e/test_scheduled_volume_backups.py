@@ -14,7 +14,7 @@ from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.images.database_images import POSTGRES, import_postgres
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 WORKERS = ("w1", "w2")
 PROJECT = f"""

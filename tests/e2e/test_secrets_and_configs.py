@@ -64,7 +64,7 @@ def test_secrets_and_configs_are_in_memory_files_on_the_tasks_node(cluster: Clus
         assert found.stdout == ""
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_secrets_survive_agent_restart(cluster: Cluster) -> None:
     container = container_of(cluster, "keeps")
     old = cluster.pids("w1")["agent"]
@@ -78,7 +78,7 @@ def test_secrets_survive_agent_restart(cluster: Cluster) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_changed_config_updates_the_stack_and_can_be_rolled_back(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -13,7 +13,7 @@ from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 HOSTS = ("m1", "m2", "m3", "w1", "w2")
 SLEEPER = {

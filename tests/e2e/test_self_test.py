@@ -113,7 +113,7 @@ def test_concurrent_tests_pass_and_leave_nothing(host):
     assert inventory(host) == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["client", "agent"])
 def test_interrupted_test_leaves_nothing(host, victim):
     before = inventory(host)
@@ -129,7 +129,7 @@ def test_interrupted_test_leaves_nothing(host, victim):
     assert failures(host) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("refused", "step", "level"),
     [
@@ -147,7 +147,7 @@ def test_failed_start_names_its_cause(defective, tmp_path, refused, step, level)
     assert (found.level, found.helps) == (level, step.remedy)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failures_inside_the_container_are_warnings(defective, tmp_path):
     edits = 's|"/etc/resolv.conf"|"/etc/unused"|; s|port_start":"0"|port_start":"1024"|'
     with defective(faulty_runtime(tmp_path, f"sed -i '{edits}'")) as host:
@@ -157,7 +157,7 @@ def test_failures_inside_the_container_are_warnings(defective, tmp_path):
     assert listen.level is resolve.level is Level.WARNING
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_keepalived_that_runs_only_outside_its_container_is_a_warning(defective, tmp_path):
     (wrapper := tmp_path / "keepalived").write_text(
         f'#!/bin/sh\nexec {find_keepalived()} "$@"\n'
@@ -170,7 +170,7 @@ def test_keepalived_that_runs_only_outside_its_container_is_a_warning(defective,
     assert not (tmp_path / "run" / "self-test").exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_blocked_port_is_a_warning(defective):
     chain = "chain c { type filter hook output priority 0; tcp dport 80 drop; };"
     with defective(f"nft 'table inet guard {{ {chain} }}'") as host:
@@ -180,7 +180,7 @@ def test_blocked_port_is_a_warning(defective):
     assert "cannot reach a published port" in found.says
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("images")
 def test_missing_memory_controller_drops_limits(defective, tmp_path):
     (tmp_path / "listed").write_text("cpuset cpu io pids\n")
@@ -200,7 +200,7 @@ def test_missing_memory_controller_drops_limits(defective, tmp_path):
     assert not info["MemoryLimit"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("images")
 def test_host_in_a_user_namespace_runs_and_commits_containers(defective):
     with defective("", user_namespace=True) as host:
@@ -216,7 +216,7 @@ def test_host_in_a_user_namespace_runs_and_commits_containers(defective):
         assert host.docker("m1", "run", "--rm", "new", "ls", "/d").split() == ["new"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @needs_ssh_hosts
 def test_create_and_add_refuse_a_host_that_runs_no_container():
     with running_mesh(1, 1, bare=True) as hosts, ssh_hosts(hosts.plan) as laptop:

@@ -14,7 +14,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 SLEEPER = {"image": "busybox", "command": ["sleep", "9999"], "stop_signal": "SIGKILL"}
 

@@ -71,7 +71,7 @@ def test_image_built_on_one_manager_runs_on_every_node(
     cluster.docker("m1", "service", "rm", "made")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_image_tag_on_a_worker_is_not_used_by_other_nodes(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -89,7 +89,7 @@ def test_image_tag_on_a_worker_is_not_used_by_other_nodes(
     cluster.docker("m1", "service", "rm", "there")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_one_node_pulls_from_the_registry_for_all(cluster: Cluster, tmp_path: Path) -> None:
     """Only the node with the lowest ID can reach the registry."""
     rows = cluster.docker("m1", "node", "ls", "--format", "{{.ID}} {{.Hostname}}")
@@ -106,7 +106,7 @@ def test_one_node_pulls_from_the_registry_for_all(cluster: Cluster, tmp_path: Pa
     cluster.docker("m1", "service", "rm", "pulled")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_manager_relays_an_image_between_workers(cluster: Cluster, tmp_path: Path) -> None:
     with registry_on(cluster, "w1", tmp_path, port=5078) as address:
         name = f"{address}/relayed:1"
@@ -127,7 +127,7 @@ def test_manager_relays_an_image_between_workers(cluster: Cluster, tmp_path: Pat
     cluster.docker("m1", "service", "rm", "relayed", "behind")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_layer_shared_with_another_image_is_fetched_from_a_peer(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -148,7 +148,7 @@ def test_layer_shared_with_another_image_is_fetched_from_a_peer(
     cluster.docker("w1", "rmi", first)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("by_digest", [False, True])
 def test_update_downloads_no_layer_after_docker_pull(
     cluster: Cluster, tmp_path: Path, by_digest: bool
@@ -169,7 +169,7 @@ def test_update_downloads_no_layer_after_docker_pull(
     cluster.docker("m1", "service", "rm", "early")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_image_name_resolves_locally_then_on_other_managers(
     cluster: Cluster, tmp_path: Path
 ) -> None:

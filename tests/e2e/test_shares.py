@@ -15,7 +15,7 @@ from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
 from tests.servers.fuse import rclone_mount
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 WRITERS = {"app", "service", "plain", "volume"}
 

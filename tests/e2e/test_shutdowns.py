@@ -59,7 +59,7 @@ def test_reboot_moves_a_task_first_and_fails_no_request() -> None:
         assert cluster.boot_id("w1") != boot
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("images")
 def test_leader_hands_over_and_its_staying_tasks_leave_rotation() -> None:
     """w1 has no Traefik, so it passes its visitors on, also to the leader's."""

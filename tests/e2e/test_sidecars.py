@@ -75,7 +75,7 @@ def await_new_pair(cluster: Cluster, old_client: str = "") -> tuple[str, str]:
     return vpn, client
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_sidecar_is_recreated_when_its_target_restarts(
     cluster: Cluster, admin: BuildKitClient
 ) -> None:

@@ -81,7 +81,7 @@ def test_rejected_image_cannot_be_pulled_or_used_as_a_base(
     assert "image other:latest is refused by the rule 'default'" in refused
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_untagged_bake_target_is_allowed_like_a_build_stage(
     strict: Cluster, tmp_path: Path
 ) -> None:

@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 PAUSE_SECONDS = 20
 """Longer than a lease, and than the 15 s that a node gets while its host responds."""

@@ -8,7 +8,7 @@ import pytest
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e]
 
 
 def test_etcd_takes_snapshots_at_the_configured_interval() -> None:

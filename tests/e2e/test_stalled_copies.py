@@ -12,7 +12,7 @@ from shoal.common.linux.process_files import process_file
 from tests.e2e.test_database_dumps import BUSYBOX, bench, shared_bench  # noqa: F401 - fixtures
 from tests.polling import until
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 LIMITS = IdleLimits(stalled=6, ended=12)
 LABELS = ("--label=shoal.backup.dump=sh /v/dump", "--label=shoal.backup.restore=cat")

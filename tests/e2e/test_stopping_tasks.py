@@ -14,7 +14,7 @@ from tests.polling import eventually
 pytestmark = [
     pytest.mark.root,
     pytest.mark.e2e,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.alone,
     pytest.mark.timeout(300),
 ]

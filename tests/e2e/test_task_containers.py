@@ -35,7 +35,7 @@ def service(cluster: Cluster) -> Iterator[str]:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("does", "refusal", "goes_on"),
     [
@@ -77,7 +77,7 @@ def test_slot_has_one_container_after_manual_commands(
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("condition", ["none", "on-failure"])
 def test_run_once_task_allows_restart_but_not_start_after_stop(
     cluster: Cluster, condition: str
@@ -124,7 +124,7 @@ def test_a_restarted_job_completes_once(cluster: Cluster) -> None:
     cluster.docker("m1", "service", "rm", "count")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_ip_addresses_stay_unique_across_stops_and_restarts(
     cluster: Cluster, service: str
 ) -> None:

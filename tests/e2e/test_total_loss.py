@@ -11,7 +11,7 @@ from tests.e2e.total_loss import APPS, NEW_HOSTS, OLD_HOSTS, PLACE, Site, total_
 from tests.project_files import write_files
 from tests.servers.git_server import git_server
 
-pytestmark = [pytest.mark.root, pytest.mark.release, needs_ssh_hosts, pytest.mark.timeout(2700)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, needs_ssh_hosts, pytest.mark.timeout(2700)]
 
 ALL_APPS = (*APPS, "probe", "later", "pushed")
 IDLE = {"build": ".", "init": True}

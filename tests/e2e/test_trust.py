@@ -186,7 +186,7 @@ def test_invalid_rotated_and_foreign_join_tokens_are_rejected(two: Cluster) -> N
     eventually(lambda: two.node_state("m1", "w1"), lambda state: state == "Ready")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_two_managers_join_at_once(two: Cluster) -> None:
     set_roles(two, m2=None, m3=None)
     manager = token(two, "manager")
@@ -202,7 +202,7 @@ def test_two_managers_join_at_once(two: Cluster) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("joined")
 def test_a_locked_manager_serves_once_it_is_unlocked(two: Cluster) -> None:
     """A shutdown or power cut locks a manager; a process crash does not."""
@@ -331,7 +331,7 @@ def test_removed_nodes_are_rejected_by_every_api(two: Cluster) -> None:
     eventually(lambda: two.node_state("m1", "w1"), lambda state: state == "Ready")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_host_that_left_can_join_another_cluster_as_a_manager(two: Cluster) -> None:
     state = "{{.Swarm.LocalNodeState}}"
     if two.docker("m2", "info", "-f", state) != "error":

@@ -131,7 +131,7 @@ def test_figures_agree_with_du_and_with_a_known_load(apps):
     assert "did you mean shop?" in shoal(apps, "df", "shpo", status=1).stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_memory_is_that_of_the_cgroup_without_its_inactive_file_cache(apps):
     cgroups = Path(f"/proc/{pid_of(apps, 'w1', 'shop_db')}/cgroup").read_text()
     paths = dict(line.split(":")[1:] for line in cgroups.splitlines())
@@ -148,7 +148,7 @@ def test_memory_is_that_of_the_cgroup_without_its_inactive_file_cache(apps):
     assert shown == pytest.approx(used - int(counters["inactive_file"]), abs=MB)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_printed_commands_free_what_df_says_and_df_deletes_nothing(apps, tmp_path):
     state = state_of(apps, "m1")
     fill = "head -c 4000000 /dev/urandom >/v/file"
@@ -181,7 +181,7 @@ def test_printed_commands_free_what_df_says_and_df_deletes_nothing(apps, tmp_pat
     shoal(apps, "app", "start", "--app", "blog")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_warning_of_a_prune_names_the_images_that_it_deletes(apps, tmp_path):
     """The worker has an image of its own under the name of the one that its task runs."""
     apps.load("busybox-latest")  # an earlier prune has deleted it
@@ -209,7 +209,7 @@ def test_warning_of_a_prune_names_the_images_that_it_deletes(apps, tmp_path):
     assert {"spare:1", "twin:1"} <= deleted
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_of_a_removed_app_count_for_it(apps, tmp_path):
     apps.load("busybox-latest")  # an earlier prune has deleted it
     web = {"image": "busybox", "command": "sh -c 'seq 9999; sleep 9999'", "init": True}
@@ -225,7 +225,7 @@ def test_logs_of_a_removed_app_count_for_it(apps, tmp_path):
     assert row["Logs"]["Bytes"] > 10_000
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_partial_copy_of_a_move_is_shown_and_can_be_freed(apps):
     copy = state_of(apps, "m1") / "volumes/.partial-copies/shop_data"
     (copy / "files").mkdir(parents=True)
@@ -239,7 +239,7 @@ def test_partial_copy_of_a_move_is_shown_and_can_be_freed(apps):
     assert (state_of(apps, "w1") / "volumes/shop_data/_data/a").exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_backups_have_their_size_at_the_destination(apps, tmp_path):
     shoal(apps, "backup", "schedule", "@daily", "--to", str(tmp_path), "--volumes", "shop")
     disk = eventually(
@@ -254,7 +254,7 @@ def test_backups_have_their_size_at_the_destination(apps, tmp_path):
     assert "--retention monthly=1" in shoal(apps, "df").stdout
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_limited_user_sees_only_the_own_app(apps, tmp_path):
     user = User(apps, shoal(apps, "token", "create", "--app", "blog").stdout.strip(), tmp_path)
     eventually(lambda: user.shoal("ps").returncode == 0, bool)
@@ -269,7 +269,7 @@ def test_limited_user_sees_only_the_own_app(apps, tmp_path):
     assert "disk" not in charts["Series"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_hung_node_is_named_and_the_others_are_shown(apps):
     agent = apps.pids("w1")["agent"]
     os.kill(agent, signal.SIGSTOP)

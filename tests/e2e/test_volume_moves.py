@@ -74,7 +74,7 @@ def create_with_files(cluster: Cluster, name: str) -> Path:
     return file
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_databases_that_are_written_during_a_move_lose_no_commit(
     pair: Cluster, tmp_path: Path
 ) -> None:
@@ -123,7 +123,7 @@ def test_interrupted_move_keeps_the_service_and_continues(pair: Cluster) -> None
     assert container_of(pair, "m1", "photos")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_service_starts_on_its_old_node_if_the_final_pass_is_interrupted(pair: Cluster) -> None:
     create_with_files(pair, "notes")
     running = partial(pair.docker, "w1", "ps", "-q", "--no-trunc", "--filter=name=notes.")
@@ -141,7 +141,7 @@ def test_service_starts_on_its_old_node_if_the_final_pass_is_interrupted(pair: C
     assert not copy.exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_new_node_has_the_image_before_the_service_stops(pair: Cluster, tmp_path: Path) -> None:
     with registry_on(pair, "w1", tmp_path) as registry:
         pair.docker("w1", "run", "--name=changed", "busybox", "touch", "/changed")
@@ -171,7 +171,7 @@ def small_disk(pair: Cluster) -> Iterator[Path]:
     subprocess.run([*inside, "umount", "--lazy", volumes], check=True)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_move_to_a_small_disk_is_refused_or_falls_back_to_a_whole_copy(
     pair: Cluster, small_disk: Path
 ) -> None:

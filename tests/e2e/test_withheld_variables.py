@@ -12,7 +12,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.limited_user import User
 from tests.e2e.test_app_rights import as_root, succeeds
 
-pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(600)]
 
 APP, KEY = "tunnel", "hush-key"
 WEB = """\

@@ -16,7 +16,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem, doctor_of, status_of
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 
 class Clocks(Cluster):

@@ -10,7 +10,7 @@ from tests.faults.error_hosts import RUNTIMES
 pytestmark = [
     pytest.mark.root,
     pytest.mark.e2e,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.seeds(1),
     pytest.mark.timeout(1200),
 ]

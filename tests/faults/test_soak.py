@@ -25,7 +25,7 @@ def test_leak_is_told_from_history_and_passing_work(name, value, grows):
 
 @pytest.mark.root
 @pytest.mark.e2e
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(2400)
 def test_nothing_piles_up_in_half_an_hour():
     assert run_faults(0, "--workload=soak") == 0

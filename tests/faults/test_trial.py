@@ -19,7 +19,7 @@ ROUNDS = (
 )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_guarantees_hold_under_faults(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
         trial = Trial(hosts, seed=1)
@@ -40,7 +40,7 @@ def test_guarantees_hold_under_faults(tmp_path: Path) -> None:
         ("two-writers", "one volume"),
     ],
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_planted_bug_is_found(tmp_path: Path, plant: str, violation: str) -> None:
     with running_hosts(tmp_path, plant) as hosts:
         trial = Trial(hosts, seed=1)
@@ -49,7 +49,7 @@ def test_a_planted_bug_is_found(tmp_path: Path, plant: str, violation: str) -> N
                 trial.attack(["late-message"], 4, print)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_first_manager_that_missed_its_demotion_can_be_promoted(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
 
@@ -66,7 +66,7 @@ def test_first_manager_that_missed_its_demotion_can_be_promoted(tmp_path: Path) 
         eventually(lambda: hosts.call("m1", "/nodes/m1"), lambda n: n and "ManagerStatus" in n)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_faults_of_sick_hosts_are_reported_and_end(tmp_path: Path) -> None:
     with running_hosts(tmp_path, None) as hosts:
         trial = Trial(hosts, seed=1)

@@ -26,7 +26,7 @@ def test_no_commit_is_lost_in_a_partition_and_a_power_cut(tmp_path: Path) -> Non
         ("no-flush", "power-cut-both", "are missing|commits nothing"),
     ],
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_planted_bug_is_found(tmp_path: Path, plant, fault, violation) -> None:
     with volume_hosts(tmp_path, plant) as hosts:
         trial = VolumeTrial(hosts, 1, print)

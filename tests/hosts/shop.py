@@ -14,7 +14,7 @@ from tests.systems.scratch_system import Shell
 
 EMULATED_HOST = [
     pytest.mark.root,
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.timeout(Machine.patience),
     pytest.mark.skipif(platform.machine() != "x86_64", reason="needs Debian's amd64 programs"),
 ]

@@ -4,7 +4,7 @@ import pytest
 
 from tests.systems.fresh_debian import DEBIAN_13, fresh_debian
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3 * 3600)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(3 * 3600)]
 
 # On cgroups v2, crun is the default anyway. On v1, it refuses to run beside a mount of v2.
 _WITH_CRUN = """

@@ -20,7 +20,7 @@ from tests.systems.laptop import Laptop
 from tests.systems.scratch_system import connect, scratch_system
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 _GUIDE = (ROOT / "docs/guides/manage-nodes.md").read_text()
 _STEPS = _GUIDE.partition("## Upgrade Debian 12 to 13\n")[2].partition("\n## ")[0]

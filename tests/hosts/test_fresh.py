@@ -6,7 +6,7 @@ from tests.e2e.manual.readme import MACHINE_COMMANDS
 from tests.runner.results import REPORTS
 from tests.systems.fresh_debian import DEBIAN_12, DEBIAN_13, fresh_debian
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3 * 3600)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(3 * 3600)]
 
 
 @pytest.mark.parametrize(

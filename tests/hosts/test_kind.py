@@ -17,7 +17,7 @@ from tests.e2e.leftovers import Things, await_none_left, settled_things
 from tests.e2e.load import Load
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(1200)]
 
 SERVICE_PORT = 8080
 PAGE = "from the worker"

@@ -5,7 +5,7 @@ import pytest
 from tests.runner.results import REPORTS
 from tests.systems.fresh_debian import DEBIAN_12, DEBIAN_13, DEBIAN_TESTING, fresh_debian
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(3600)]
 
 _TESTS = """
     tests/contract

@@ -208,7 +208,7 @@ async def running(work: Path) -> AsyncIterator[Cluster]:
         yield cluster
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_lost_image_returns_after_a_backup_that_could_not_read_it(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         node = cluster.node
@@ -224,7 +224,7 @@ async def test_lost_image_returns_after_a_backup_that_could_not_read_it(tmp_path
         assert cluster.count("apps/*/keys/*") == 1  # none for nodes
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_app_does_not_wait_for_the_images_of_another(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         node = cluster.node
@@ -262,7 +262,7 @@ async def test_built_image_that_is_lost_before_its_backup_is_a_problem(tmp_path:
         assert "no backup has an image of shop" in (await cluster.back_up()).error
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_damaged_layer_is_a_problem_and_only_images_are_retried(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         node = cluster.node
@@ -279,7 +279,7 @@ async def test_damaged_layer_is_a_problem_and_only_images_are_retried(tmp_path: 
         assert (cluster.count("*.backup"), cluster.problems()) == (2, [])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_images_last_as_long_as_a_backup_that_needs_them(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         digests, counts = [], []
@@ -300,7 +300,7 @@ async def test_images_last_as_long_as_a_backup_that_needs_them(tmp_path: Path) -
         assert digests[1] in cluster.node.blobs
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_definition_keeps_its_images_beyond_the_clusters_backups(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
         repository = repositories.images()
@@ -317,7 +317,7 @@ async def test_definition_keeps_its_images_beyond_the_clusters_backups(tmp_path:
         assert await repository.contents() == ([], images[1:])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_unreachable_backup_of_a_lost_image_is_a_problem(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         await cluster.deploy(cluster.node.build(b"one"))
@@ -341,7 +341,7 @@ async def test_unreachable_backup_of_a_lost_image_is_a_problem(tmp_path: Path) -
         assert not cluster.problems()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_new_passphrase_reaches_only_this_clusters_images(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         await cluster.deploy(cluster.node.build(b"one"))
@@ -360,7 +360,7 @@ async def test_new_passphrase_reaches_only_this_clusters_images(tmp_path: Path) 
                 await repositories.images().snapshots()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_images_are_stored_expired_and_fetched_in_s3(tmp_path: Path) -> None:
     (tmp_path / "s3").mkdir()
     with s3_server(tmp_path / "s3") as destination:
@@ -377,7 +377,7 @@ async def test_images_are_stored_expired_and_fetched_in_s3(tmp_path: Path) -> No
             assert digest in cluster.node.blobs
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_damaged_repository_is_a_problem_until_it_is_replaced(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         await cluster.deploy(cluster.node.build(b"one"))
@@ -393,7 +393,7 @@ async def test_damaged_repository_is_a_problem_until_it_is_replaced(tmp_path: Pa
         assert (images.stored, images.error, cluster.problems()) == (1, "", [])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_damage_is_a_problem_in_a_repository_of_only_definitions(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
         await repositories.images().add_definition("shop", at(5), [], b"{}", {})
@@ -402,7 +402,7 @@ async def test_damage_is_a_problem_in_a_repository_of_only_definitions(tmp_path:
         assert "did not pass its check" in cluster.problems()[0]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_backup_is_not_overdue_while_another_job_has_the_repository(
     tmp_path: Path,
 ) -> None:
@@ -416,7 +416,7 @@ async def test_backup_is_not_overdue_while_another_job_has_the_repository(
         assert ((await backup).stored, overdue) == (1, "")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_definitions_come_and_go_during_a_backup_and_its_check(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
         await cluster.deploy(cluster.node.build(b"one"))
@@ -431,7 +431,7 @@ async def test_definitions_come_and_go_during_a_backup_and_its_check(tmp_path: P
         assert verification_of(cluster.memory).passes == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_image_of_a_slow_node_is_not_loaded_again(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setattr("manager.backup.images.restore._FIRST_RETRY_SECONDS", 0.0)
     async with running(tmp_path) as cluster:
@@ -443,7 +443,7 @@ async def test_image_of_a_slow_node_is_not_loaded_again(tmp_path: Path, monkeypa
         assert (node.silent_queries, node.loads) == (0, 0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_hung_restic_is_reported_and_ended_and_the_cluster_is_backed_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -468,7 +468,7 @@ async def test_hung_restic_is_reported_and_ended_and_the_cluster_is_backed_up(
         assert cluster.count("apps/*/locks/*") == 0
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_node_that_unpacks_for_long_is_no_stall(tmp_path: Path, monkeypatch) -> None:
     async def load(node: Node, request: web.Request) -> web.Response:
         await request.read()

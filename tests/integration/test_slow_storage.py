@@ -14,7 +14,7 @@ from shoal.common.clock import SystemClock
 from shoal.model.cluster_backups import Credentials, Destination
 from tests.tools import tool
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 
 async def test_requests_to_a_repository_are_activity(tmp_path: Path) -> None:

@@ -58,7 +58,7 @@ async def test_files_are_written_read_listed_and_deleted_by_the_child(tmp_path: 
         assert isinstance(missing.value.__cause__, FileNotFoundError)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_stalled_write_blocks_neither_threads_nor_programs_nor_its_cancellation(
     share: StallableShare,
 ) -> None:
@@ -94,7 +94,7 @@ async def test_stalled_write_blocks_neither_threads_nor_programs_nor_its_cancell
     assert not list(share.files.iterdir())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_call_fails_and_directory_is_silent_until_it_responds(
     share: StallableShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -110,7 +110,7 @@ async def test_call_fails_and_directory_is_silent_until_it_responds(
     assert not silent_directories()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_stalled_share_is_a_problem_until_it_responds(
     share: StallableShare, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

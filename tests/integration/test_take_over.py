@@ -14,7 +14,7 @@ from tests.integration.test_image_backups import running
 from tests.unit.manager.api.manager_api import CLUSTER
 from tests.unit.manager.backup.test_take_over import pause
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.release]
+pytestmark = [pytest.mark.timeout(600), pytest.mark.slow]
 
 
 def times_of_change(place: Path) -> dict[Path, int]:

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.manager.api.manager_api import running_manager
 from tests.unit.manager.backup.test_directory_check import Site
 
-pytestmark = [pytest.mark.root, pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 
 async def test_nothing_is_written_below_an_empty_mount_point(tmp_path: Path) -> None:

@@ -205,7 +205,7 @@ def up(identity: str) -> dict[str, Any]:
     }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @PROFILE
 @given(spec=specs, script=st.lists(st.tuples(actions, st.integers(0, 4)), max_size=12))
 def test_cluster_converges_after_faults_stop(

@@ -27,7 +27,7 @@ def force_update(world: World, name: str) -> None:
     world.put(replace(service, spec=spec, spec_version=version, update_status=None))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @settings(PROFILE, max_examples=40)
 @given(
     configs=st.tuples(updates, updates, updates),

@@ -76,7 +76,7 @@ def _without(step: Step, files: Sequence[str]) -> Step:
 
 
 def _in_form(step: Step, *, full: bool) -> Step:
-    return step.refined(["--full"]) if full else step.refined(markers=["not release"])
+    return step.refined(["--full"]) if full else step.refined(markers=["not slow"])
 
 
 def _host(file: Path) -> Step:

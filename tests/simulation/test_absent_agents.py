@@ -135,7 +135,7 @@ def test_service_of_docker_loses_its_requests_as_in_swarm():
     play(THREE_MANAGERS, script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_task_keeps_its_requests_when_most_agents_are_away():
     async def script(world: World) -> None:
         _, node = await deployed(world)
@@ -147,7 +147,7 @@ def test_task_keeps_its_requests_when_most_agents_are_away():
     play(ONE_MANAGER, script, managers=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(1, full=20, fresh=10)
 def test_pinned_task_is_routed_exactly_while_its_container_runs(seed):
     async def script(world: World) -> None:

@@ -42,7 +42,7 @@ SOON = 20
         ("jobs", planted_faults.too_many_completions, "completions of", 3),
     ],
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_planted_fault_in_a_decider_is_detected(
     row: str, fault: Decide, sentence: str, first: int
 ) -> None:
@@ -88,7 +88,7 @@ def test_stop_for_a_successor_without_room_is_found() -> None:
         play(3, script, table=table)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_session_on_a_lagging_manager_is_detected_with_slow_watches() -> None:
     components = Components(sessions=planted_faults.hasty_sessions)
     run = partial(simulate, components=components, faults=("slow watch",))
@@ -107,7 +107,7 @@ def _is_objected_to(sentence: str, first: int, history: Callable[[int], History]
 
 
 @pytest.mark.parametrize("row", ["replicated", "update", "allocate"])
-@pytest.mark.release
+@pytest.mark.slow
 def test_decider_error_for_one_service_does_not_block_others(row: str) -> None:
     """Only that service fails to converge, and the run continues."""
     raised: list[str] = []

@@ -48,7 +48,7 @@ class FilledWorld(World):
                 await asyncio.sleep(0.5)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(4))
 def test_temporarily_full_store_violates_no_invariant(number: int) -> None:
     world = run_world(partial(FilledWorld, number, TABLE, REAL))

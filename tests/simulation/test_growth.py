@@ -134,7 +134,7 @@ def work(nodes):
     return world.work
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("step", MOST_GROWTH)
 def test_work_for_one_node_does_not_grow_with_the_cluster(step):
     small, large = work(SMALL)[step], work(LARGE)[step]

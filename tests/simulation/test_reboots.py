@@ -197,7 +197,7 @@ def test_host_does_not_wait_without_a_quorum(lost_for: float, limit: float) -> N
     play(THREE_MANAGERS, script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_move_that_never_ends_is_given_up_in_time_to_leave_rotation(monkeypatch) -> None:
     async def script(world: World) -> None:
         service = await start_service(world, published(update=START_FIRST), 1)

@@ -65,7 +65,7 @@ def test_restarting_node_keeps_its_tasks_through_a_leader_change_and_a_short_out
     play(THREE_MANAGERS, script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_node_that_stays_stopped_is_down_after_the_limit_and_probes_write_nothing():
     async def script(world: World) -> None:
         node = await stopped_worker(world)

@@ -154,7 +154,7 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Play:
 
 
 @pytest.mark.parametrize("seed", [THREE_MANAGERS, ONE_MANAGER])
-@pytest.mark.release
+@pytest.mark.slow
 def test_all_nodes_reboot_once_with_workers_first_and_no_gap_in_a_service(
     play: Play, seed: int
 ) -> None:
@@ -173,7 +173,7 @@ def test_all_nodes_reboot_once_with_workers_first_and_no_gap_in_a_service(
 
 
 @pytest.mark.parametrize(
-    "delay", [0.15, *(pytest.param(d, marks=pytest.mark.release) for d in (0.0, 1.0))]
+    "delay", [0.15, *(pytest.param(d, marks=pytest.mark.slow) for d in (0.0, 1.0))]
 )
 def test_each_node_reboots_once_and_alone_if_the_leader_is_killed_at_every_step(
     play: Play, delay: float
@@ -200,7 +200,7 @@ def test_each_node_reboots_once_and_alone_if_the_leader_is_killed_at_every_step(
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_order_whose_answer_is_lost_reboots_the_node_once(play: Play) -> None:
     async def script(lab: Lab) -> None:
         lab.loses_answers = True
@@ -210,7 +210,7 @@ def test_order_whose_answer_is_lost_reboots_the_node_once(play: Play) -> None:
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_node_that_does_not_return_stops_the_queue_for_good(play: Play) -> None:
     async def script(lab: Lab) -> None:
         lab.off_seconds = 16 * 60
@@ -223,7 +223,7 @@ def test_node_that_does_not_return_stops_the_queue_for_good(play: Play) -> None:
     play(script, ONE_MANAGER)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_queue_waits_for_a_manager_that_is_down_or_does_not_serve(play: Play) -> None:
     async def script(lab: Lab) -> None:
         target, other = (node for node in lab.manager_nodes if node != lab.truth.leader)
@@ -242,7 +242,7 @@ def test_queue_waits_for_a_manager_that_is_down_or_does_not_serve(play: Play) ->
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_manager_waits_for_the_restart_lock_and_holds_it_until_it_is_back(play: Play) -> None:
     async def script(lab: Lab) -> None:
         kv = lab.etcd.client_of("restart")
@@ -272,7 +272,7 @@ def test_cancel_before_the_order_returns_the_node_to_service(play: Play) -> None
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_queue_after_a_cancel_waits_for_the_node_that_has_its_order(play: Play) -> None:
     async def script(lab: Lab) -> None:
         await lab.begin(Selection.NAMED, lab.workers[0])
@@ -296,7 +296,7 @@ def test_node_that_refuses_stops_the_queue_and_returns_to_service(play: Play) ->
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_tasks_stay_while_dpkg_runs_and_the_order_waits_for_a_later_one(play: Play) -> None:
     async def script(lab: Lab) -> None:
         node, lab.obstacle = lab.workers[0], "dpkg"
@@ -315,7 +315,7 @@ def test_tasks_stay_while_dpkg_runs_and_the_order_waits_for_a_later_one(play: Pl
     play(script, ONE_MANAGER)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_order_that_is_taken_late_leaves_the_full_time_for_the_boot(play: Play) -> None:
     async def script(lab: Lab) -> None:
         lab.refusal, lab.off_seconds = Unavailable("systemd refuses"), 120
@@ -328,7 +328,7 @@ def test_order_that_is_taken_late_leaves_the_full_time_for_the_boot(play: Play) 
     play(script, ONE_MANAGER)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_refusal_until_the_deadline_stops_the_queue_and_frees_the_node(play: Play) -> None:
     async def script(lab: Lab) -> None:
         lab.refusal = Unavailable("systemd refuses")
@@ -342,7 +342,7 @@ def test_refusal_until_the_deadline_stops_the_queue_and_frees_the_node(play: Pla
     play(script, ONE_MANAGER)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_refused_order_is_not_repeated_while_another_node_is_down(play: Play) -> None:
     async def script(lab: Lab) -> None:
         target, other = (node for node in lab.manager_nodes if node != lab.truth.leader)
@@ -361,7 +361,7 @@ def test_refused_order_is_not_repeated_while_another_node_is_down(play: Play) ->
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_schedule_reboots_the_nodes_that_need_it_at_its_time(play: Play) -> None:
     async def script(lab: Lab) -> None:
         lab.hosts[lab.workers[0]].needed = "a new kernel"

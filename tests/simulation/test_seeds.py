@@ -19,7 +19,7 @@ def test_no_invariant_is_violated(seed: int) -> None:
     assert not history.violations, history.report()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(2, full=8, fresh=8)
 def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, seed):
     """The simulated clusters are too small for the dispatcher to do that by itself."""
@@ -38,7 +38,7 @@ def test_no_invariant_is_violated_when_changes_are_combined(monkeypatch, seed):
         ("tests.simulation.lifecycle", (1, 2, 31)),
     ],
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_seed_produces_the_same_trace_in_every_process(
     package: str, seeds: tuple[int, ...]
 ) -> None:

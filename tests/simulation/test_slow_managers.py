@@ -62,7 +62,7 @@ async def _problems(world: World) -> list[str]:
     return [problem.id for problem in await manager.problems.current()]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_changes_of_leader_slow_down_and_are_a_problem_until_one_lasts() -> None:
     async def script(world: World) -> None:
         assert [await _stall_leader(world, 5) for _ in range(4)] == [True, True, False, False]

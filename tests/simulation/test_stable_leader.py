@@ -9,7 +9,7 @@ from tests.simulation.scripted import play, start_service
 from tests.simulation.world import World
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("loss", "delay"), [(0.03, 0.0005), (0.02, 0.15), (0.02, 0.3)])
 def test_ten_minutes_of_packet_loss_change_no_leader_and_no_node(
     loss: float, delay: float

@@ -17,7 +17,7 @@ from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.user import User
 from tests.upgrade.versions import SECOND, Version, since_second, since_third
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
 
 BAD = "bad"
 """A container exits if this is its release, or the value of `DB`."""

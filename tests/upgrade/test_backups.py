@@ -17,7 +17,7 @@ from tests.upgrade.switching import restart_with, start_with
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version, since_second
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 COMPOSE = """
 services:

@@ -12,7 +12,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 DOCKERFILE = """
 FROM busybox

@@ -14,7 +14,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
 
 BACK_UP = ("app", "backup", "shop")
 RESTORE = ("app", "restore", "shop", "--yes", "--backup")

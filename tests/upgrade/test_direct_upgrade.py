@@ -7,7 +7,7 @@ from tests.upgrade.switching import upgrade_directly
 
 __all__ = ["added_data", "blog", "cluster"]
 
-pytestmark = [*MARKS, pytest.mark.release]
+pytestmark = [*MARKS, pytest.mark.slow]
 
 _WITH_MESH = ("third", "fourth", "fifth", "sixth", "seventh")
 

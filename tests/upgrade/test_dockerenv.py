@@ -17,7 +17,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 LOOK = ("sh", "-c", "test -e /.dockerenv && echo with || echo without")
 WARNING = "gets no /.dockerenv"

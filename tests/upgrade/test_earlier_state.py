@@ -10,7 +10,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import restart_with
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 def test_older_worker_shows_the_advice_and_follows_the_new_cluster(

@@ -27,7 +27,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 HOSTS = ("m1", "w1", "w2")
 DOMAIN, WEB, PROXY = f"shop.{ZONE}", "shop_web", "198.51.100.0/24"

@@ -8,7 +8,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import STATE_FORMAT, Format
 from tests.unit.manager.store.simulated_store import simulated_store
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 
 async def test_this_version_stops_at_the_next_format() -> None:

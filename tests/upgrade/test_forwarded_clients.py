@@ -13,7 +13,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, take
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def test_client_is_hidden_once_both_nodes_are_upgraded(seventh: Version) -> None:

@@ -30,7 +30,7 @@ from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.alone,
     pytest.mark.root,
     pytest.mark.e2e,

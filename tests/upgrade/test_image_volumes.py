@@ -18,7 +18,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 SERVICES = {
     "db": SLEEPER | {"volumes": ["/data"]},

@@ -22,7 +22,7 @@ from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 BUSYBOX = {"image": "busybox:latest", "pull_policy": "never", "stop_signal": "KILL"}
 SERVER = {

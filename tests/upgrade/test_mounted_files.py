@@ -15,7 +15,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 def test_mounts_change_only_when_the_project_asks(fifth: Version, tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import start_with, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 RESOLVER = ("127.0.0.11", 53)
 

@@ -9,7 +9,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(400)]
 
 PROJECT = """
     services:

@@ -20,7 +20,7 @@ from tests.systems.packages import deletion_command, native_package
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 
 pytestmark = [
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(600),
@@ -132,7 +132,7 @@ def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> N
         assert system.run(_LEFTOVERS).splitlines() == ["/var/lib/shoal", "volumes"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_node_survives_the_purge_of_docker_and_then_its_own(tmp_path: Path) -> None:
     build_images()
     package, own = (

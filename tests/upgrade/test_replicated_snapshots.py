@@ -14,7 +14,7 @@ from tests.upgrade.versions import TODAY, Version
 from tests.volume_watchdog import watchdog
 
 pytestmark = [
-    *(pytest.mark.release, pytest.mark.alone, pytest.mark.root, pytest.mark.e2e),
+    *(pytest.mark.slow, pytest.mark.alone, pytest.mark.root, pytest.mark.e2e),
     pytest.mark.timeout(900),
 ]
 

@@ -110,7 +110,7 @@ def test_upgrade_from_the_last_release_loses_nothing(
         cluster.shoal = (str(TODAY.shoal),)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("release", ["seventh"], indirect=True)
 @pytest.mark.parametrize("network", ["plain", "mesh"])
 def test_rolling_upgrade_loses_no_data_and_no_request(
@@ -136,7 +136,7 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
         take(cluster, "w2", TODAY)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("release", "network"), [("seventh", "mesh")], indirect=["release"])
 def test_whole_cluster_returns_to_the_last_release(cluster, release, added_data, blog) -> None:
     with nothing_lost(cluster, blog, added_data):
@@ -147,7 +147,7 @@ def test_whole_cluster_returns_to_the_last_release(cluster, release, added_data,
             added_data.check_deploy_through("m1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("release", "network"), [("first", "plain"), ("sixth", "mesh")], indirect=["release"]
 )

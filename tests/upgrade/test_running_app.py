@@ -17,7 +17,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 APP = "shop"
 UNCONSTRAINED = """

@@ -11,7 +11,7 @@ from tests.upgrade.switching import await_upgraded, logged, start_with, take
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.alone,
     pytest.mark.root,
     pytest.mark.e2e,

@@ -42,8 +42,8 @@ services:
 """
 
 
-def in_release_tier(*cases: tuple[str, ...]) -> list:
-    return [pytest.param(*case, marks=pytest.mark.release) for case in cases]
+def marked_slow(*cases: tuple[str, ...]) -> list:
+    return [pytest.param(*case, marks=pytest.mark.slow) for case in cases]
 
 
 @pytest.fixture
@@ -106,8 +106,8 @@ def check_refused_on_a_stopped_host(cluster: Cluster, host: str, release: Versio
     ("release", "network"),
     [
         ("sixth", "plain"),
-        *in_release_tier(("first", "plain"), ("second", "plain"), ("third", "mesh")),
-        *in_release_tier(("fourth", "plain"), ("fifth", "plain"), ("sixth", "mesh")),
+        *marked_slow(("first", "plain"), ("second", "plain"), ("third", "mesh")),
+        *marked_slow(("fourth", "plain"), ("fifth", "plain"), ("sixth", "mesh")),
     ],
     indirect=["release"],
 )
@@ -141,7 +141,7 @@ def check_old_client(cluster: Cluster, release: Version) -> None:
     ("release", "network", "verb"),
     [
         ("sixth", "plain", "stop"),
-        *in_release_tier(("sixth", "mesh", "kill"), ("first", "plain", "stop")),
+        *marked_slow(("sixth", "mesh", "kill"), ("first", "plain", "stop")),
     ],
     indirect=["release"],
 )

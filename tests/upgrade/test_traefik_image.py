@@ -19,7 +19,7 @@ from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import Version, earlier
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(900)]
 
 OLD_IMAGE = "traefik:v3.7"
 _ROUTE = "--label=traefik.http.routers.site"

@@ -16,7 +16,7 @@ from tests.upgrade.switching import check_no_daemon_failed, take, upgrade_direct
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 Services = dict[str, dict[str, Any]]
 

@@ -28,7 +28,7 @@ from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
 from tests.upgrade.versions import Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 REDIRECT = "301 https://shop.test/cart?item=1"
 TIME_TO_STOP = timedelta(seconds=20)

@@ -11,7 +11,7 @@ from tests.e2e.test_image_updates import running_wiki
 from tests.upgrade.switching import upgrade_directly
 from tests.upgrade.versions import TODAY, Version
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.mark.parametrize("release", ["second", "third", "fourth"], indirect=True)

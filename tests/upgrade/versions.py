@@ -121,7 +121,7 @@ def seventh(tmp_path_factory: pytest.TempPathFactory) -> Version:
 
 
 _OLDER = ("first", "second", "third", "fourth", "fifth", "sixth")
-_FIXTURES = [*(pytest.param(name, marks=pytest.mark.release) for name in _OLDER), "seventh"]
+_FIXTURES = [*(pytest.param(name, marks=pytest.mark.slow) for name in _OLDER), "seventh"]
 since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
 """Leaves 0.1 out of a test's `release`."""
 since_third = pytest.mark.parametrize("release", _FIXTURES[2:], indirect=True)
@@ -130,7 +130,7 @@ since_third = pytest.mark.parametrize("release", _FIXTURES[2:], indirect=True)
 
 @pytest.fixture(params=_FIXTURES, ids=list(RELEASES))
 def release(request: pytest.FixtureRequest) -> Version:
-    """The last release; in the release tier, each one."""
+    """The last release, and each older one as a `slow` case."""
     version: Version = request.getfixturevalue(request.param)
     return version
 

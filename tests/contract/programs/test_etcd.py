@@ -233,7 +233,7 @@ async def test_promotions_are_stored_after_a_rolling_upgrade_to_the_packaged_etc
         assert await one.kv.member_list() == members
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("is_packaged", [False, True])
 async def test_removed_member_exits_without_counting_as_a_crash(
     tmp_path: Path, hosts: ExitStack, is_packaged: bool
@@ -253,7 +253,7 @@ async def test_removed_member_exits_without_counting_as_a_crash(
         assert not crashing_daemons(two.running.config.run)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_lost_quorum_is_recovered_and_other_member_rejoins(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
@@ -273,7 +273,7 @@ async def test_lost_quorum_is_recovered_and_other_member_rejoins(
         assert await read(two, b"k") == b"1"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_members_agree_after_a_recovery_that_follows_a_power_cut(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
@@ -323,7 +323,7 @@ async def test_a_restarted_manager_finds_its_member_running(
             await one.group.remove((await one.kv.status()).member, {"node1"})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_version_metrics_and_raft_log_are_readable(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
@@ -342,7 +342,7 @@ async def test_version_metrics_and_raft_log_are_readable(
         assert before + 20 <= read_commit(config.state)[0] <= before + 30
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_write_without_a_quorum_is_known_to_have_failed(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
@@ -357,7 +357,7 @@ async def test_write_without_a_quorum_is_known_to_have_failed(
         assert not isinstance(raised.value, OutcomeUnknown)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_recovery_removes_a_learner_that_is_in_a_snapshot(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
@@ -372,7 +372,7 @@ async def test_recovery_removes_a_learner_that_is_in_a_snapshot(
         await two.join(one)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_temporary_member_runs_without_a_tcp_port(tmp_path: Path) -> None:
     async with scratch_member(HostConfig(state=str(tmp_path))) as kv:
         assert (await kv.txn((), (Put(b"k", bytes(3 << 20)),))).succeeded

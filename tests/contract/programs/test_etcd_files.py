@@ -16,7 +16,7 @@ from tests.contract.conftest import ETCD_FLAGS, running_etcd
 from tests.damage import store_damage
 from tests.loopback import free_port
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 VALUE = b"ACCOUNT=4000"
 

@@ -103,7 +103,7 @@ async def test_token_is_sent_with_any_characters_and_user(server, tmp_path):
     assert base64.b64decode(server.authorizations[0][6:]) == b"ada:a@b:c/d%20 e"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_failed_polls_say_why(server, tmp_path):
     shop = server.create("shop")
     ssh, https = over_ssh(server, shop), over_https(server, shop)
@@ -145,7 +145,7 @@ async def test_public_submodule_on_another_port_gets_no_token(server, other, tmp
     assert set(other.authorizations) == {""}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["ssh", "private", "path", "file", "ext", "option"])
 async def test_other_submodules_are_refused_with_advice(server, other, kind, tmp_path):
     shop, lib = server.create("shop"), other.create("lib")
@@ -166,7 +166,7 @@ async def test_other_submodules_are_refused_with_advice(server, other, kind, tmp
     assert not any(other.authorizations)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_server_without_single_commits_sends_the_branch(server, tmp_path):
     serve = server.place / "serve"
     serve.write_text(f"unset GIT_PROTOCOL\n{serve.read_text()}")
@@ -176,7 +176,7 @@ async def test_server_without_single_commits_sends_the_branch(server, tmp_path):
     assert ((await check_out(remote, "main", commit, tmp_path)).root / "a").read_text() == "1"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_public_repository_is_fetched_from_git_daemon(server, tmp_path):
     commit, port = server.create("shop").push({"a": "1"}), free_port()
     options = (
@@ -208,7 +208,7 @@ async def test_lfs_pointers_are_found(server, tmp_path):
     assert checkout.lfs_pointers == (checkout.root / "a.png",)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "text"),
     [("nosuch", "no directory nosuch"), ("link", "leads out"), ("..", "leads out")],
@@ -296,7 +296,7 @@ async def test_too_many_files_are_refused_before_the_checkout(server, tmp_path, 
     assert not (tmp_path / "checkout/a").exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_rsa_deploy_key_logs_in(server, tmp_path):
     private, public = new_deploy_key("shop", Server("ssh", "ssh.dev.azure.com", 22))
     server.authorize(public)

@@ -172,7 +172,7 @@ async def test_keepalived_starts_and_follows_its_priority(lan: Lan) -> None:
     assert "MASTER" not in waiting.log()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_agent_knows_whether_a_container_of_0_4_follows_its_priority(lan: Lan) -> None:
     """That container has only a read-only mount, and the upgrade reloads its keepalived."""
     node = lan.add(Role.HOLDER)
@@ -189,7 +189,7 @@ async def test_agent_knows_whether_a_container_of_0_4_follows_its_priority(lan: 
     assert node.log().count("Entering MASTER") == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_priority_is_exact_after_waiting_and_after_reloads(lan: Lan) -> None:
     node, _ = lan.add(Role.STANDBY), lan.add(Role.WAITING)
     await lan.start()
@@ -223,7 +223,7 @@ async def recreate_the_interface(node: Node) -> None:
     await node.reload()  # as the agent does when an interface has a new index
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "event", [remove_the_address, restart_the_interface, recreate_the_interface]
 )
@@ -236,7 +236,7 @@ async def test_address_returns_after_a_network_manager_has_acted(lan: Lan, event
     assert node.advertises() == election.HOLDER
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_holder_with_two_interfaces_on_the_lan_is_not_its_own_rival(lan: Lan) -> None:
     node, other = lan.add(Role.HOLDER), lan.add(Role.WAITING)
     ip(lan.name, f"link add spare up master switch type veth peer eth1 netns {node.netns}")

@@ -26,7 +26,7 @@ from tests.integration.network.lab import (
 
 __all__ = ["lab", "networks"]
 
-pytestmark = [pytest.mark.root, pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 HOST = CheckedHost(config=HostConfig())
 

@@ -35,7 +35,7 @@ async def test_error_has_the_exit_status_and_the_message_of_restic(tmp_path: Pat
     assert "\n" not in str(raised.value)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_error_of_a_json_command_is_a_plain_sentence(tmp_path: Path) -> None:
     await Restic(str(tmp_path / "repository"), "key", tmp_path).run("init")
     with pytest.raises(ResticError) as raised:

@@ -23,7 +23,7 @@ from tests.contract.programs.test_restic_repositories import PASSPHRASE, opened
 from tests.project_files import write_files
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
 PHOTO = random.Random(1).randbytes(2 << 20)
 LONG = "ä" * 120

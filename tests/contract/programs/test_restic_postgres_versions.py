@@ -15,7 +15,7 @@ from shoal.model.backups.volume_jobs import RestoreJob
 from shoal.model.errors import NotFound
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(600)]
 
 NESTED = {
     "18/docker/PG_VERSION": "18\n",

@@ -187,7 +187,7 @@ async def interrupt_after_first_pack(work: Path, repository, folder: Path, data:
         await back_up(work, repository, interrupted())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("between", ["nothing", "check", "lock of a killed leader"])
 async def test_next_backup_reuses_the_packs_of_an_interrupted_one(folder, tmp_path, between):
     data = random.Random(3).randbytes(30 << 20)
@@ -218,7 +218,7 @@ async def test_next_backup_reuses_the_packs_of_an_interrupted_one(folder, tmp_pa
 
 
 @pytest.mark.root
-@pytest.mark.release
+@pytest.mark.slow
 async def test_prune_frees_a_disk_that_the_uploads_of_a_first_backup_have_filled(
     prepared: Path, tmp_path: Path
 ):
@@ -257,7 +257,7 @@ async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp
 
 
 @pytest.mark.root
-@pytest.mark.release
+@pytest.mark.slow
 async def test_backup_leaves_room_on_its_destination_which_is_still_pruned(folder, tmp_path):
     with small_file_system(tmp_path / "disk", 200) as disk:
         await asyncio.to_thread(shutil.copytree, folder.parents[1], disk / "store")
@@ -272,7 +272,7 @@ async def test_backup_leaves_room_on_its_destination_which_is_still_pruned(folde
         assert shutil.disk_usage(disk).free > 2_400_000
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
     folder: Path, tmp_path: Path
 ) -> None:
@@ -290,7 +290,7 @@ async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
     assert sorted(users) == ["root", "shoal-node"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
     folder: Path, tmp_path: Path
 ) -> None:
@@ -317,7 +317,7 @@ async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
             await repository.verify(turn, most_bytes=1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_lock_of_a_running_backup_is_a_conflict_and_no_damage(
     folder: Path, tmp_path: Path
 ) -> None:
@@ -339,7 +339,7 @@ async def test_lock_of_a_running_backup_is_a_conflict_and_no_damage(
     assert (added.hostname, added.tags) == ("shoal", TAGS)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", ["missing", "truncated"])
 async def test_lost_data_fails_a_restore_without_long_retries(
     folder: Path, tmp_path: Path, damage: str
@@ -379,7 +379,7 @@ async def test_repeated_backup_runs_restic_only_on_the_node(folder, tmp_path, co
     assert len(files_in(folder / "snapshots")) == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("change", ["passphrase", "deleted key", "damaged key", "config"])
 async def test_remembered_key_does_not_hide_that_the_passphrase_fails(folder, tmp_path, change):
     keys = files_in(folder / "keys")
@@ -397,7 +397,7 @@ async def test_remembered_key_does_not_hide_that_the_passphrase_fails(folder, tm
             await (await repositories.open("data")).node_key()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_repository_that_was_created_again_gets_its_own_key(folder, tmp_path):
     shutil.rmtree(folder)
     async with opened(tmp_path) as repositories:
@@ -407,7 +407,7 @@ async def test_repository_that_was_created_again_gets_its_own_key(folder, tmp_pa
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_apps_are_listed_again_only_if_their_files_have_changed(
     folder, tmp_path, commands
 ):

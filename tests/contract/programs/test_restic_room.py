@@ -48,7 +48,7 @@ def described(path: Path) -> tuple:
     return info.st_mode, owner, info.st_nlink, info.st_mtime_ns, attributes, content
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_sparse_file_larger_than_the_disk_keeps_content_and_metadata(
     restic, volume, disk
 ):
@@ -74,7 +74,7 @@ async def test_sparse_file_larger_than_the_disk_keeps_content_and_metadata(
     assert await stored_size(restic, saved.snapshot_id) < MIB
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_large_file_is_not_reserved_at_once(disk):
     """`fallocate` would take the room faster than any guard can look."""
     command = (
@@ -87,7 +87,7 @@ async def test_large_file_is_not_reserved_at_once(disk):
     assert b"not supported" in (await process.communicate())[1]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_restore_of_more_files_than_inodes_names_the_inodes(restic, volume, disk):
     for number in range(1100):
         (volume / str(number)).touch()

@@ -113,7 +113,7 @@ async def test_owners_modes_links_attributes_holes_and_odd_names_survive(restic,
     assert (restored / "disk").stat().st_blocks * 512 < 2 << 20
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "own", "others"),
     [
@@ -147,7 +147,7 @@ async def test_other_files_are_saved_without_those_of_the_database(
     assert await snapshots.content_of(restic, saved.snapshot_id) == content
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_files_that_vanish_during_a_backup_do_not_fail_it(restic, volume):
     """The files after a large one are deleted once restic has opened that one."""
     (volume / "a").mkdir()
@@ -178,7 +178,7 @@ def obeying_permissions(tmp_path, monkeypatch):
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("obeying_permissions")
 async def test_unreadable_file_fails_the_backup_with_its_name(restic, volume):
     (volume / "closed").touch(0o000)
@@ -186,7 +186,7 @@ async def test_unreadable_file_fails_the_backup_with_its_name(restic, volume):
         await snapshots.save_files(restic, volume, {})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("obeying_permissions")
 async def test_unreadable_directory_fails_the_backup_with_its_path(restic, volume):
     (volume / "closed").mkdir(0o000)
@@ -195,7 +195,7 @@ async def test_unreadable_directory_fails_the_backup_with_its_path(restic, volum
         await snapshots.save_files(restic, volume, {})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_dump_is_summarized_listed_and_read_back(restic):
     content, tags = os.urandom(100_000), {"image": "a,b:1", "note": "ü = 100%"}
 
@@ -210,7 +210,7 @@ async def test_dump_is_summarized_listed_and_read_back(restic):
     assert await restic.run("dump", saved.snapshot_id, "/dump.sql") == content
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("snapshot", ["0" * 8, "0" * 64])
 async def test_content_of_a_missing_snapshot_is_an_error(restic, snapshot):
     with pytest.raises(FailedPrecondition, match="cannot read snapshot 00000000"):

@@ -19,7 +19,7 @@ from shoal.model.git.jobs import Remote
 from tests.integration.client.ssh_server import needs_sshd, ssh_server, write_program
 from tests.loopback import free_port
 
-pytestmark = [pytest.mark.root, pytest.mark.release, needs_sshd]
+pytestmark = [pytest.mark.root, pytest.mark.slow, needs_sshd]
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from agent.settings import _init
 from tests.contract.busybox import make_rootfs
 
-pytestmark = [pytest.mark.root, pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 
 def test_init_runs_in_a_root_without_libraries(tmp_path):

@@ -80,7 +80,7 @@ def peer(key, address):
     return f"[Peer]\nPublicKey = {key}\nAllowedIPs = {address}\n"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("host", ["127.0.0.1", "[::1]"])
 def test_handshake_shows_in_the_state_and_in_doctor(devices, host):
     one, two = (public_key(KEYS[name]) for name in (ONE, TWO))
@@ -104,7 +104,7 @@ def test_handshake_shows_in_the_state_and_in_doctor(devices, host):
     assert [finding.level for finding in findings] == [Level.OK] * 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_peers_change_without_touching_the_others(devices):
     kept, removed, added = (public_key(new_private_key()) for _ in range(3))
     first = interface(ONE) + peer(kept, "10.0.0.2/32")
@@ -121,7 +121,7 @@ def test_peers_change_without_touching_the_others(devices):
     assert (state.peers, state.endpoints) == ({kept: "10.0.0.2/32"}, {kept: "127.0.0.1:9"})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_used_port_invalid_key_and_missing_device_are_told_apart(devices):
     with socket.socket(type=socket.SOCK_DGRAM) as other:
         other.bind(("", PORTS[ONE]))

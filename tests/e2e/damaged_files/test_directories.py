@@ -11,7 +11,7 @@ from tests.e2e.damaged_files.kinds import Outcome, files_in, kind_of
 from tests.e2e.damaged_files.used_host import UsedHost
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 _OF_CLUSTER = {"etcd", "identity", "manager"}
 _OF_OBJECTS = {"containers", "images", "volumes"}

@@ -174,7 +174,7 @@ def test_node_starts_and_names_its_damaged_files(small_host: UsedHost) -> None:
     eventually(small_host.problems, lambda text: not any(name in text for name in ended))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_row_matches_a_file_of_a_used_host(full_host: UsedHost) -> None:
     trial = Trial(full_host)
     trial.boot()
@@ -183,7 +183,7 @@ def test_every_row_matches_a_file_of_a_used_host(full_host: UsedHost) -> None:
     assert not [kind for kind in KINDS if kind.test and not (ROOT / kind.test).is_file()]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("way", RECORD_DAMAGES)
 def test_every_kind_of_file_costs_only_its_own_object(full_host: UsedHost, way: str) -> None:
     full_host.await_copies()
@@ -195,7 +195,7 @@ def test_every_kind_of_file_costs_only_its_own_object(full_host: UsedHost, way: 
         trial.undo()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_ingress_floating_ip_git_and_autolock_follow_the_rule(small_host: UsedHost) -> None:
     """Apart from images and the encrypted key, they keep their data in the store."""
     with ExitStack() as stack:
@@ -209,7 +209,7 @@ def test_ingress_floating_ip_git_and_autolock_follow_the_rule(small_host: UsedHo
         assert not list(small_host.state.glob("manager/data.key.spare"))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_manager_with_lost_keys_keeps_its_data_and_says_why(small_host: UsedHost) -> None:
     host, trial = small_host, Trial(small_host)
     trial.damage(["manager/data.key", "manager/data.key.spare"], ["garbage"])
@@ -246,7 +246,7 @@ def test_manager_with_lost_keys_keeps_its_data_and_says_why(small_host: UsedHost
     eventually(host.problems, lambda text: "identity/" not in text)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_running_containers_outlive_agent_that_finds_damaged_records(
     small_host: UsedHost,
 ) -> None:

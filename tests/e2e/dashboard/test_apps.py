@@ -113,7 +113,7 @@ def test_app_is_created_from_an_image_stopped_started_and_removed(
         remove_if_present(cluster, workloads, "napper")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_restart_of_a_service_reaches_its_dependents(
     cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -129,7 +129,7 @@ def test_restart_of_a_service_reaches_its_dependents(
     assert shoal(cluster, "exec", "linked/client", "hostname") != before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_restart_during_an_import_asks_first_and_leaves_a_problem(
     cluster: Cluster, dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -158,7 +158,7 @@ def test_restart_during_an_import_asks_first_and_leaves_a_problem(
         shoal(cluster, "app", "rm", "importer", "--volumes", "--yes")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_variables_and_secrets_reach_a_one_off_command(
     cluster: Cluster,
     workloads: Workloads,
@@ -204,7 +204,7 @@ def test_variables_and_secrets_reach_a_one_off_command(
     expect(dashboard.main.locator(".facts")).to_contain_text("Exit code7")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_backup_is_restored_by_time_into_another_app_and_volumes_are_deleted(
     cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -275,7 +275,7 @@ def test_backup_is_restored_by_time_into_another_app_and_volumes_are_deleted(
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_limited_user_sees_one_app_and_no_view_fails(
     cluster: Cluster,
     workloads: Workloads,
@@ -327,7 +327,7 @@ def test_containers_of_docker_run_are_listed_with_their_node(
         cluster.docker("w1", "rm", "-f", "loner")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_change_asks_before_it_ends_a_deploy_and_the_partial_update_is_undone(
     cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard
 ) -> None:
@@ -372,7 +372,7 @@ def test_change_asks_before_it_ends_a_deploy_and_the_partial_update_is_undone(
     expect(dashboard.page.get_by_role("textbox", name="Compose file")).to_have_value(KEEPER)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_review_shows_downtime_before_the_change_is_made(
     cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard
 ) -> None:

@@ -8,7 +8,7 @@ from playwright.sync_api import expect
 from tests.e2e.dashboard.browser import PHONE
 from tests.e2e.test_files_from_backups import APP, PHOTO, damaged_photo, laptop  # noqa: F401 - a fixture
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 def test_files_of_a_backup_are_shown_as_text_and_downloaded(dashboard, laptop):  # noqa: F811

@@ -19,7 +19,7 @@ from tests.polling import eventually
 from tests.servers.tls_authority import TlsAuthority
 from tests.tools import tool
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400), pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400), pytest.mark.slow]
 
 
 @pytest.fixture(scope="module")

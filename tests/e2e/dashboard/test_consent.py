@@ -7,7 +7,7 @@ from tests.e2e.dashboard.browser import shoal
 from tests.e2e.dashboard.test_drain_warning import COMPOSE, FILE
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 # Only the anonymous volumes of several replicas are lost at a restart too.
 REPLICAS = COMPOSE.replace("deploy:", "volumes: [/app/data]\n    deploy:\n      replicas: 2")

@@ -10,7 +10,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import PHONE, Dashboard
 from tests.e2e.test_risky_changes import APP, Shell
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 
 def test_new_password_is_not_stored_if_the_user_cancels(

@@ -5,7 +5,7 @@ from playwright.sync_api import expect
 
 from tests.e2e.dashboard.browser import shoal
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(240)]
 
 FILE = "/app/data/diary.sqlite"
 COMPOSE = f"""

@@ -10,7 +10,7 @@ from tests.e2e.dashboard.browser import shoal
 from tests.e2e.dashboard.test_apps import SLOW_MS, act, deploy  # noqa: F401 - a fixture
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 PASSPHRASE = "a long passphrase"
 YEARLY = "0 0 1 1 *"

@@ -14,7 +14,7 @@ from tests.e2e.dashboard.screen import Screen
 from tests.servers.knot import ZONE, Knot
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 NEW_ROUTES = re.compile("/shoal/v1/(reboots|dns|ingress/floating-ip)$")
 USERS = {

@@ -52,7 +52,7 @@ def test_crash_is_explained_and_suggested_rollback_fixes_it(
     cluster.await_running("m1", "brittle", 1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
     cluster: Cluster, workloads: Workloads, open_dashboard: Callable[..., Dashboard]
 ) -> None:
@@ -91,7 +91,7 @@ def test_every_view_fits_a_phone_labels_its_controls_and_escapes_html(
         check(path)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failed_view_shows_an_error_and_recovers_on_retry(dashboard: Dashboard) -> None:
     page = dashboard.page
     dashboard.expect_errors("net::ERR_FAILED|Cannot read properties")
@@ -118,7 +118,7 @@ def await_all_nodes_ready(cluster: Cluster) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_banner_names_a_hung_etcd_while_the_others_have_a_quorum(
     cluster: Cluster, open_dashboard: Callable[..., Dashboard]
 ) -> None:
@@ -147,7 +147,7 @@ def restarted(cluster: Cluster) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("restarted")
-@pytest.mark.release
+@pytest.mark.slow
 def test_open_pages_survive_loss_of_leader_and_quorum(
     cluster: Cluster, open_dashboard: Callable[..., Dashboard]
 ) -> None:

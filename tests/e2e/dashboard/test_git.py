@@ -13,7 +13,7 @@ from tests.e2e.git_app import CRASHING, DOCKERFILE, GitApp, new_cluster, project
 from tests.polling import eventually
 from tests.servers.git_server import GitServer
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 SLOW_MS = 180_000
 GONE = "status of 404.*/apps/"

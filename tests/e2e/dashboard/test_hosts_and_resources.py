@@ -77,7 +77,7 @@ def test_node_labels_are_edited_and_escaped(cluster: Cluster, dashboard: Dashboa
     cluster.docker("m1", "node", "update", "--label-rm=note", "w1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_resource_lists_show_users_and_remove_only_unused_resources(
     cluster: Cluster, dashboard: Dashboard
 ) -> None:
@@ -107,13 +107,13 @@ def test_resource_lists_show_users_and_remove_only_unused_resources(
         assert "disused" not in cluster.docker("m1" if of_cluster else "w1", kind, "ls")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command",
     [
         "volume create",
-        pytest.param("network create", marks=pytest.mark.release),
-        pytest.param("image tag busybox", marks=pytest.mark.release),
+        pytest.param("network create", marks=pytest.mark.slow),
+        pytest.param("image tag busybox", marks=pytest.mark.slow),
     ],
 )
 def test_lists_update_after_changes_on_a_worker(
@@ -132,7 +132,7 @@ def test_lists_update_after_changes_on_a_worker(
     expect(dashboard.main.get_by_role("listitem").first).to_contain_text("removed on w1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_lists_are_sorted_filtered_and_refreshed(dashboard: Dashboard) -> None:
     page, names = dashboard.page, dashboard.main.locator("td:first-child")
     dashboard.go("/hosts")

@@ -7,7 +7,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard
 from tests.e2e.dashboard.workloads import Workloads
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), pytest.mark.slow]
 
 
 def tab_to(dashboard: Dashboard, text: str, key: str = "Tab") -> None:

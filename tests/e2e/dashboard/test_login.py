@@ -102,7 +102,7 @@ def test_page_on_published_port_cannot_access_dashboard_session(
         cluster.docker("m1", "service", "rm", "neighbour")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_single_sign_on_redirects_to_the_requested_view(
     cluster: Cluster,
     dashboard: Dashboard,
@@ -145,7 +145,7 @@ def user(cluster: Cluster, tmp_path: Path) -> Iterator[str]:
     shoal(cluster, "access", "rm", "release")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_client_certificate_signs_in_and_invalid_code_keeps_the_session(
     user: str, dashboard: Dashboard, open_dashboard: Callable[..., Dashboard], tmp_path: Path
 ) -> None:
@@ -164,7 +164,7 @@ def test_client_certificate_signs_in_and_invalid_code_keeps_the_session(
     guest.await_state()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_deployer_cannot_add_privileges_and_viewer_is_read_only(
     cluster: Cluster, workloads: Workloads, user: str, open_dashboard: Callable[..., Dashboard]
 ) -> None:

@@ -13,7 +13,7 @@ from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.mesh_network import mtu_hole, nft
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 NETWORK_SUBJECTS = ("mesh", "ports", "firewalls", "network", "clock")
 ROUND_TRIP = r"[\d.]+ ms"

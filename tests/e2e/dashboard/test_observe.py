@@ -57,7 +57,7 @@ def task(cluster: Cluster) -> Iterator[str]:
             cluster.docker("m1", kind, "rm", NAME)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_logs_follow_search_and_jump_to_a_time(
     cluster: Cluster, task: str, dashboard: Dashboard
 ) -> None:
@@ -97,7 +97,7 @@ def test_logs_follow_search_and_jump_to_a_time(
     assert not dashboard.overflows()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_task_pages_show_charts_stats_shell_and_files(
     cluster: Cluster, task: str, dashboard: Dashboard
 ) -> None:
@@ -147,7 +147,7 @@ def test_task_pages_show_charts_stats_shell_and_files(
     expect(dashboard.main).to_contain_text("is a mounted secret")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("task")
 def test_logs_and_charts_are_filtered_and_logs_are_downloaded(dashboard: Dashboard) -> None:
     page, lines = dashboard.page, dashboard.page.locator(".log-text")
@@ -178,7 +178,7 @@ def test_logs_and_charts_are_filtered_and_logs_are_downloaded(dashboard: Dashboa
     expect(page.get_by_role("img", name="Ingress")).to_be_visible()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_shell_runs_a_custom_command_and_a_directory_is_downloaded(
     task: str, dashboard: Dashboard
 ) -> None:

@@ -16,7 +16,7 @@ from tests.e2e.dashboard.test_apps import (  # noqa: F401 - a fixture
 )
 from tests.e2e.dashboard.test_edit_forms import PASSPHRASE, YEARLY
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 SLEEP = '[sleep, "3600"]'
 PICKY = KEEPER.replace(

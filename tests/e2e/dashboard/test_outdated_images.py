@@ -6,7 +6,7 @@ from playwright.sync_api import expect
 from tests.e2e.dashboard.browser import sign_in_link
 from tests.e2e.published_apps import REGISTRY, published_apps
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
 @pytest.mark.usefixtures("images")

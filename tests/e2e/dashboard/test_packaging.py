@@ -16,7 +16,7 @@ from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
 from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard, sign_in_link
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
 PAGE = WEB.relative_to(ROOT)
 BUNDLE = STATIC.relative_to(ROOT)

@@ -78,7 +78,7 @@ def await_version(cluster: Cluster, version: str) -> None:
     eventually(lambda: {ask(cluster, "web") for _ in range(6)}, {f"web 200 {version}"}.__eq__)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_edit_is_held_compared_after_a_reload_and_promoted(
     folder: Folder, dashboard: Dashboard
 ) -> None:
@@ -111,7 +111,7 @@ def test_edit_is_held_compared_after_a_reload_and_promoted(
     await_version(cluster, "two")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_settings_and_domains_change_without_a_canary_and_keep_the_focus(
     folder: Folder, dashboard: Dashboard
 ) -> None:
@@ -167,7 +167,7 @@ def viewer(
     shoal(cluster, "access", "rm", "guest")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_preview_is_hidden_from_viewer_and_aborted(
     folder: Folder, dashboard: Dashboard, viewer: Dashboard
 ) -> None:
@@ -191,7 +191,7 @@ def test_preview_is_hidden_from_viewer_and_aborted(
     await_version(cluster, "one")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_abort_says_how_to_undo_a_new_dependency(folder: Folder, dashboard: Dashboard) -> None:
     deploy(folder, "one", "--no-canary")
     cache = server(deploy=updates(monitor="1ms"))
@@ -204,7 +204,7 @@ def test_abort_says_how_to_undo_a_new_dependency(folder: Folder, dashboard: Dash
     deploy(folder, "one", "--no-canary", "--yes")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_promotion_in_progress_is_aborted(folder: Folder, dashboard: Dashboard) -> None:
     slowly = updates(monitor="1ms", delay="1h") | {"replicas": 2}
     deploy(folder, "one", "--no-canary", deploy=updates(monitor="1ms") | {"replicas": 2})
@@ -221,7 +221,7 @@ def test_promotion_in_progress_is_aborted(folder: Folder, dashboard: Dashboard) 
     await_version(folder.cluster, "one")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_rolled_back_canary_is_a_problem_until_dismissed(
     folder: Folder, dashboard: Dashboard, screen: Screen
 ) -> None:
@@ -238,7 +238,7 @@ def test_rolled_back_canary_is_a_problem_until_dismissed(
     expect(problem).to_have_count(0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_autoscaling_shows_sleep_and_is_paused_and_resumed(
     folder: Folder, dashboard: Dashboard
 ) -> None:

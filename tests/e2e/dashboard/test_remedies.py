@@ -10,7 +10,7 @@ from tests.e2e.dashboard.browser import Dashboard
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300), pytest.mark.slow]
 
 ON_W1 = "--constraint=node.hostname==w1"
 

@@ -11,7 +11,7 @@ from tests.e2e.dashboard.browser import PHONE, Dashboard, sign_in_link
 from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900), pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900), pytest.mark.slow]
 
 PATIENCE_MS = 180_000
 

@@ -15,7 +15,7 @@ from tests.e2e.dashboard.workloads import Workloads
 from tests.polling import eventually
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
 STACK = r"""
 version: "3.9"

@@ -10,7 +10,7 @@ from tests.e2e.dashboard.browser import PHONE
 from tests.e2e.test_forward_and_cp import Laptop
 from tests.project_files import write_files
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 APP = "slow"
 COMPOSE = """

@@ -15,7 +15,7 @@ from tests.e2e.backup_client import shoal
 from tests.e2e.dashboard.test_running_copies import PROGRESS
 from tests.polling import eventually
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 def test_slow_move_shows_its_nodes_and_its_progress(dashboard, cluster):

@@ -69,7 +69,7 @@ def test_service_is_found_scaled_restarted_and_removed(
     expect(dashboard.row("keyed")).to_have_count(0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_shortcuts_pause_resume_and_roll_back_a_rollout(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
@@ -91,7 +91,7 @@ def test_shortcuts_pause_resume_and_roll_back_a_rollout(
     expect(rollout).to_have_count(0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_edit_is_reviewed_before_applying_and_any_version_can_be_restored(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
@@ -132,7 +132,7 @@ def stack(cluster: Cluster, workloads: Workloads) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("stack")
-@pytest.mark.release
+@pytest.mark.slow
 def test_apps_from_stack_deploy_and_shoal_deploy_can_be_edited(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -171,7 +171,7 @@ def test_apps_from_stack_deploy_and_shoal_deploy_can_be_edited(
     expect(dashboard.main.get_by_role("term")).to_have_text(["SHADE"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_table_of_a_thousand_tasks_renders_only_visible_rows(
     workloads: Workloads, dashboard: Dashboard
 ) -> None:
@@ -187,7 +187,7 @@ def test_table_of_a_thousand_tasks_renders_only_visible_rows(
     expect(table.get_by_role("link")).to_have_text(["many.777"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_scaling_a_database_shows_the_risk_first(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:

@@ -27,7 +27,7 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 ON_M1 = "--constraint=node.hostname==m1"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_missing_image_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen, tmp_path: Path
 ) -> None:
@@ -41,7 +41,7 @@ def test_missing_image_is_reported_and_fixed(
     screen.await_healthy("alpha", "beta")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_failing_health_check_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
@@ -62,7 +62,7 @@ def test_failing_health_check_is_reported_and_fixed(
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_insufficient_memory_is_reported_and_fixed(
     workloads: Workloads, screen: Screen
 ) -> None:
@@ -74,7 +74,7 @@ def test_insufficient_memory_is_reported_and_fixed(
 
 
 @pytest.mark.parametrize(("mode", "port"), [("ingress", 18150), ("host", 18160)])
-@pytest.mark.release
+@pytest.mark.slow
 def test_port_conflict_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen, mode: str, port: int
 ) -> None:
@@ -93,7 +93,7 @@ def test_port_conflict_is_reported_and_fixed(
         cluster.docker("m1", "rm", "-f", holder)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_wrong_secret_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
@@ -112,7 +112,7 @@ def test_wrong_secret_is_reported_and_fixed(
         cluster.run("m1", "secret", "rm", "pin", "pin-v2")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_crash_loop_is_reported_and_fixed(workloads: Workloads, screen: Screen) -> None:
     workloads.create("looping", ON_M1, "--restart-delay=2s", script="seq 30; exit 3")
     problem = screen.await_problem("looping is down: it keeps crashing")
@@ -121,7 +121,7 @@ def test_crash_loop_is_reported_and_fixed(workloads: Workloads, screen: Screen) 
     screen.await_healthy("looping")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stuck_rollout_is_reported_and_rolled_back(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
@@ -135,7 +135,7 @@ def test_stuck_rollout_is_reported_and_rolled_back(
         screen.await_healthy("hanging")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_expired_registry_password_is_reported_and_fixed(
     cluster: Cluster,
     workloads: Workloads,
@@ -166,10 +166,10 @@ def test_expired_registry_password_is_reported_and_fixed(
     ("fault", "repair"),
     [
         ("kill w1", "start w1"),
-        pytest.param("link w1 down", "link w1 up", marks=pytest.mark.release),
+        pytest.param("link w1 down", "link w1 up", marks=pytest.mark.slow),
     ],
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_down_node_is_reported_until_it_returns(
     cluster: Cluster, workloads: Workloads, screen: Screen, fault: str, repair: str
 ) -> None:
@@ -187,7 +187,7 @@ def test_down_node_is_reported_until_it_returns(
     screen.await_healthy("bound")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_full_disk_is_cleaned_up_and_dead_node_is_removed(
     open_dashboard: Callable[..., Dashboard],
     images: None,

@@ -22,7 +22,7 @@ def set_delay(dashboard: Dashboard, delay: str) -> None:
     dashboard.submit()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_alerts_channels_and_silences_are_managed_on_a_phone(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
@@ -66,7 +66,7 @@ def test_alerts_channels_and_silences_are_managed_on_a_phone(
     expect(dashboard.main.get_by_role("listitem").first).to_contain_text("(dashboard, ")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_activity_page_updates_live(cluster: Cluster, dashboard: Dashboard) -> None:
     dashboard.go("/timeline?q=on-the-line")
     expect(dashboard.main).to_contain_text("No matching entries")
@@ -77,7 +77,7 @@ def test_activity_page_updates_live(cluster: Cluster, dashboard: Dashboard) -> N
     expect(entries.first).to_contain_text("root on m1")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_each_channel_type_receives_a_test_message(
     cluster: Cluster, dashboard: Dashboard, tmp_path: Path
 ) -> None:
@@ -110,7 +110,7 @@ def test_each_channel_type_receives_a_test_message(
     assert {mail["X-RcptTo"] for mail in inbox.mailbox} == {"a@ops.test, b@ops.test"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_activity_is_filtered_by_tab_and_loads_older_entries(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:

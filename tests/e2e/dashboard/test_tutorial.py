@@ -26,7 +26,7 @@ from tests.servers.acme_server import Pebble
 from tests.servers.http_receiver import http_receiver
 from tests.tools import tool
 
-pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 DOMAIN, PASSPHRASE = "notes.example.com", "a long passphrase of your own"
 SLOW_MS = 240_000

@@ -7,7 +7,7 @@ from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard
 from tests.e2e.dashboard.workloads import Workloads
 
-pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(300)]
 
 
 def test_running_app_is_ranked_and_its_container_is_listed(

@@ -26,7 +26,7 @@ volumes:
 CRASHES = "until test -e /data/order; do sleep 1; done; echo cannot read the order; exit 1"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_card_offers_the_rollback_first_and_says_what_happens_to_the_data(
     cluster: Cluster, dashboard: Dashboard, tmp_path: Path
 ) -> None:

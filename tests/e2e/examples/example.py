@@ -18,7 +18,7 @@ from tests.polling import eventually
 
 EXAMPLES = ROOT / "deploy" / "examples"
 MARKS = [
-    *(pytest.mark.release, pytest.mark.root, pytest.mark.e2e),
+    *(pytest.mark.slow, pytest.mark.root, pytest.mark.e2e),
     *(pytest.mark.alone, pytest.mark.timeout(1800)),
 ]
 PATIENCE = 180

@@ -113,7 +113,7 @@ def import_postgres(
     """Give a host an image of PostgreSQL, with the extensions of `contrib`.
 
     `POSTGRES` is Debian's, and also has nginx, Python and psycopg2. The others are
-    conda-forge's, for the release tier. 18 has the official image's new paths.
+    conda-forge's, for `slow` tests. 18 has the official image's new paths.
     """
     major = int(name.rpartition(":")[2])
     volume = data = "/var/lib/postgresql/data"

@@ -111,7 +111,7 @@ def test_plugin_is_installed_from_registry_upgraded_and_removed(
     assert (mount_points_below(state), list(state.iterdir())) == ([], [])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_docker_py_manages_plugins(host: Cluster, tmp_path: Path) -> None:
     with registry_on(host, "m1", tmp_path) as registry, ExitStack() as undo:
         client = undo.enter_context(closing(DockerClient(host.hosts["m1"]["docker_host"])))
@@ -150,7 +150,7 @@ def test_docker_py_manages_plugins(host: Cluster, tmp_path: Path) -> None:
             plugin.reload()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_log_lines_are_kept_until_log_plugin_is_enabled_again(
     host: Cluster, tmp_path: Path
 ) -> None:
@@ -185,7 +185,7 @@ def test_plugin_start_failure_reports_exit_code_and_output(
     assert "it exited with 3: no licence" in refusal
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_label_installs_plugin_on_new_node_and_it_survives_restarts(
     own: Cluster, tmp_path: Path
 ) -> None:

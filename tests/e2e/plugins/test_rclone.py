@@ -17,7 +17,7 @@ from tests.polling import eventually
 from tests.tools import UNSUPPORTED, tool
 
 pytestmark = [
-    pytest.mark.release,
+    pytest.mark.slow,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(300),

@@ -14,7 +14,7 @@ from shoal.common.backup.restic import Restic
 from tests.integration.agent.test_move_passes import ACL, Move
 from tests.tools import UNSUPPORTED
 
-pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.root, pytest.mark.slow, pytest.mark.timeout(300)]
 
 ACCESS, DEFAULT = "system.posix_acl_access", "system.posix_acl_default"
 

@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.cluster import ROOT
 from tests.systems.scratch_system import ScratchSystem, scratch_system
 
-pytestmark = [pytest.mark.root, pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 _CODE = """
 from pathlib import Path

@@ -366,7 +366,7 @@ async def test_query_gives_up_on_a_volume_that_does_not_respond(
         os.open(root / "mount/seed-record", os.O_WRONLY | os.O_NONBLOCK)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_seeding_goes_on_after_a_conversion_and_keeps_the_apps_files(root: Path) -> None:
     host = SeededHost(root)
     await host.start(host.seed({"conf": "1", "rows": "0"}))

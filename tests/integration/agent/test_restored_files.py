@@ -50,7 +50,7 @@ async def test_link_whose_target_restic_has_changed_fails_the_check(volume: Path
         await restored_files.check_files(volume)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_sample_is_limited_and_notices_damage(volume: Path, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(restored_files, "SAMPLE_BYTES", 1000)
     for number in range(300):

@@ -191,7 +191,7 @@ def _is_related(first: str, second: str) -> bool:
     return first in with_parents(second) or second in with_parents(first)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [0, 1000, 2000])
 async def test_no_history_loses_a_write_or_mixes_databases(first: int) -> None:
     for number in range(first, first + 15):

@@ -165,7 +165,7 @@ async def test_large_copy_has_the_files_of_its_source_here_and_elsewhere(
     assert await other.files(unpacked) == describe(large)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_changed_file_repeats_only_its_layer_also_after_a_restart(
     host: Host, large: Path, tmp_path: Path
 ) -> None:
@@ -180,7 +180,7 @@ async def test_changed_file_repeats_only_its_layer_also_after_a_restart(
     assert (host.written, uncached.layers) == (len(first.layers), second.layers)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_deleted_file_is_in_no_layer_and_new_times_are_copied(
     host: Host, large: Path
 ) -> None:
@@ -211,7 +211,7 @@ async def test_file_in_the_outermost_directory_repeats_only_the_top_layer(
     assert (host.written, second.layers[:-1]) == (1, first.layers[:-1])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_layers_and_recipes_go_with_their_last_image(host: Host, large: Path) -> None:
     first = await host.copy(None, large)
     (large / "flat/5").write_text("new")
@@ -224,7 +224,7 @@ async def test_layers_and_recipes_go_with_their_last_image(host: Host, large: Pa
     assert (await host.copy(None, large)).layers == second.layers
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_reused_layers_survive_a_removal_during_the_copy(
     host: Host, large: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -251,7 +251,7 @@ async def test_failed_copy_leaves_no_layer(host: Host, large: Path) -> None:
         assert not os.listdir(host.directory / "store" / name)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_copy_is_one_layer_if_small_or_short_of_room(host: Host, large: Path) -> None:
     assert len((await host.copy(None, large, "flat")).layers) == 1
     whole = await host.copy(None, large, steps=110)
@@ -263,7 +263,7 @@ async def test_copy_is_one_layer_if_small_or_short_of_room(host: Host, large: Pa
     assert len(image.layers) < 64 + 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_caches_recreate_a_step_with_all_its_layers(
     host: Host, large: Path, tmp_path: Path
 ) -> None:
@@ -288,7 +288,7 @@ async def test_caches_recreate_a_step_with_all_its_layers(
     assert not is_next_step(last, replace(image, history=()))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_large_copy_with_an_owner_keeps_parents_and_capabilities(
     host: Host, large: Path, tmp_path: Path
 ) -> None:

@@ -83,7 +83,7 @@ async def sources_of(copy: Origin, wanted: str = ".") -> list[Source]:
     return found
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_any_file_type_can_be_replaced_by_any_other(caches: CacheMounts) -> None:
     forms = [
         [],

@@ -153,7 +153,7 @@ async def test_next_leader_resumes_order_after_any_step(
     assert pebble.count(ORDERS) == (2 if writes == 5 else 1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_day_long_ca_outage_backs_off_and_keeps_old_certificate(
     leader: Leader, pebble: Pebble
 ) -> None:

@@ -70,7 +70,7 @@ async def test_first_channel_carries_the_requests(url, tmp_path):
     assert (channels(tmp_path), logins(tmp_path)) == (1, 1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_spare_channels_are_opened_in_advance_and_used(url, tmp_path):
     async with with_spares(url, 2) as client:
         await until(lambda: channels(tmp_path) == 3)
@@ -79,7 +79,7 @@ async def test_spare_channels_are_opened_in_advance_and_used(url, tmp_path):
     assert (channels(tmp_path), logins(tmp_path)) == (3, 1)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("settings", "allowed"), [("MaxSessions 1", 1), ("MaxSessions 2", 2)])
 async def test_refused_spare_channel_causes_no_second_login(url, tmp_path, allowed):
     async with with_spares(url, 2) as client:
@@ -88,7 +88,7 @@ async def test_refused_spare_channel_causes_no_second_login(url, tmp_path, allow
     assert logins(tmp_path) == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_channel_that_the_host_has_closed_is_not_used(url, router, tmp_path):
     socket = tmp_path / "s"
     shoal = f'{sys.executable} -P -m shoal.cli "$@"; : >{tmp_path}/ended'
@@ -103,7 +103,7 @@ async def test_channel_that_the_host_has_closed_is_not_used(url, router, tmp_pat
         await echo(client)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_channel_is_not_kept_if_the_server_closes_after_each_response(url, tmp_path):
     async def respond_once(reader, writer):
         with closing(writer), suppress(asyncio.IncompleteReadError):
@@ -118,7 +118,7 @@ async def test_channel_is_not_kept_if_the_server_closes_after_each_response(url,
     assert logins(tmp_path) == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["Hi", "Welcome to this host, which has many lines"])
 async def test_text_of_the_login_shell_is_skipped(url, tmp_path, text):
     (tmp_path / ".bashrc").write_text(f"echo {text}")
@@ -126,7 +126,7 @@ async def test_text_of_the_login_shell_is_skipped(url, tmp_path, text):
         await hijack_at_once(client, 3)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", ["MaxSessions 1"])
 async def test_text_of_the_login_shell_causes_no_second_login(url, tmp_path):
     (tmp_path / ".bashrc").write_text("echo Welcome to this host")
@@ -135,7 +135,7 @@ async def test_text_of_the_login_shell_causes_no_second_login(url, tmp_path):
     assert logins(tmp_path) == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("settings", ["ForceCommand shoal dial-stdio"])
 async def test_account_that_is_restricted_to_the_command_works_unless_it_prints(url, tmp_path):
     async with with_spares(url, 1) as client:
@@ -145,7 +145,7 @@ async def test_account_that_is_restricted_to_the_command_works_unless_it_prints(
         await with_spares(url, 1).__aenter__()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_failed_login_is_reported_with_the_reason_of_ssh(url, tmp_path):
     with pytest.raises(Unavailable, match=r"Connection refused$"):
         await with_spares(f"ssh://127.0.0.1:{free_port()}", 2).__aenter__()

@@ -79,7 +79,7 @@ async def test_key_serves_later_commands_in_another_directory(url, tmp_path, mon
     await log_in(url)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_refused_login_names_the_key_and_both_remedies(url, tmp_path):
     with pytest.raises(Unavailable, match=r"(?s)Permission denied.*ssh-add KEY.*-i KEY"):
         await log_in(url)
@@ -89,7 +89,7 @@ async def test_refused_login_names_the_key_and_both_remedies(url, tmp_path):
     assert not (tmp_path / "shoal/clusters.json").exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_key_works_beside_an_agent_with_many_keys(url, agent, tmp_path):
     for number in range(7):
         agent(new_key(tmp_path / f"other{number}"))
@@ -98,7 +98,7 @@ async def test_key_works_beside_an_agent_with_many_keys(url, agent, tmp_path):
     await log_in(url, tmp_path / "key")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_key_with_a_passphrase_works_through_the_agent(url, agent, tmp_path):
     locked = shutil.copy(tmp_path / "key", tmp_path / "locked")
     set_passphrase(locked)
@@ -108,7 +108,7 @@ async def test_key_with_a_passphrase_works_through_the_agent(url, agent, tmp_pat
     await log_in(url, locked)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_agent_serves_once_the_saved_key_is_gone_or_refused(url, agent, tmp_path):
     copy = shutil.copy(tmp_path / "key", tmp_path / "copy")
     await log_in(url, copy)
@@ -121,7 +121,7 @@ async def test_agent_serves_once_the_saved_key_is_gone_or_refused(url, agent, tm
     assert "copy" not in (tmp_path / "shoal/clusters.json").read_text()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_learned_manager_gets_the_key_of_its_cluster(url, tmp_path):
     with edit_clusters() as saved:
         lost, learned = SavedNode(node_id="a", url="ssh://a"), SavedNode(node_id="b", url=url)

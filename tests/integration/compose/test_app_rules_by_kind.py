@@ -41,7 +41,7 @@ KINDS = {
 }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_rollback_finds_the_releases_that_worked(kind):
     image, keys = KINDS[kind]
@@ -108,7 +108,7 @@ async def test_full_store_lets_an_app_scale_down(app):
     assert (await scale(app, web=1)).succeeded
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_app
 async def test_many_large_versions_fail_together(app):
     large = {"image": "api", "environment": {f"TEXT{n}": "${TEXT}" for n in range(10)}}
@@ -164,7 +164,7 @@ async def stack_deploy(app, action, **images):
     await asyncio.sleep(30)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("is_adopted", [False, True])
 @pytest.mark.parametrize("action", ["pause", "rollback", "continue"])
 def test_half_failed_stack_deploy_is_rolled_back_as_a_whole(action, is_adopted):
@@ -211,7 +211,7 @@ async def test_successful_stack_deploy_is_a_whole_release(app):
     assert web(app) == "web:3"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_app
 async def test_failed_deploys_push_no_release_out(app):
     await deploy(app, "web:1")

@@ -137,7 +137,7 @@ def test_each_key_affects_app_unless_documented_otherwise() -> None:
     assert (seen - effective - in_manual("client")) | {"version"} == in_manual("accepted")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ACCEPTED, ids=lambda file: file.stem)
 def test_value_of_wrong_type_is_rejected_with_its_key(file: Path) -> None:
     project, seen = loaded(file), in_manual("client") | {"version"}

@@ -36,7 +36,7 @@ def spec_of(name, image="web:1", app=APP, **labels):
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_app
 async def test_parallel_updates_of_one_app_all_succeed_and_form_one_version(app):
     names = [f"s{number}" for number in range(20)]
@@ -57,7 +57,7 @@ async def test_parallel_updates_of_one_app_all_succeed_and_form_one_version(app)
     assert len(edits_of(app.cluster.memory, APP)) == len(names)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_app
 async def test_largest_specs_can_be_updated_and_rolled_back(app):
     recorder, padding = VersionRecorder(app.operations, app.clock), "x" * 1_000_000

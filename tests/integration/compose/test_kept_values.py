@@ -78,7 +78,7 @@ async def deploy_twice(app, way):
     await deploy(app, way, 2)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_pending_and_failed_values_stay_where_they_are(way):
     async def test(app):

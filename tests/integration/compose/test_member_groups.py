@@ -249,7 +249,7 @@ async def test_members_named_by_a_stored_variable_get_a_new_value_in_turn(app: S
     assert fewest(seen) == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ["some.word = 1\n", "s1 ", "s{1...99} ", "a", " ", "\n"])
 def test_large_config_of_many_services_is_read_quickly(text):
     services = {f"s{n}": {"image": "x", "configs": [{"source": "c"}]} for n in range(200)}

@@ -137,7 +137,7 @@ def test_long_name_and_its_challenge_come_and_go(mock: Mock) -> None:
     assert contents(mock) == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("mock", ["hetzner"], indirect=True)
 @pytest.mark.parametrize("locks_zone", [False, True])
 def test_hetzner_waits_for_slow_actions_in_their_order(mock: Mock, locks_zone: bool) -> None:

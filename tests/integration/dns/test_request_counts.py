@@ -41,7 +41,7 @@ def writes(mock: Mock) -> list[Request]:
     return [request for request in mock.requests if request.method != "GET"]
 
 
-@pytest.mark.parametrize("names", [2, pytest.param(20, marks=pytest.mark.release), 50])
+@pytest.mark.parametrize("names", [2, pytest.param(20, marks=pytest.mark.slow), 50])
 def test_requests_grow_no_faster_than_the_names_and_stay_within_the_limits(
     mock: Mock, names: int
 ) -> None:
@@ -124,7 +124,7 @@ def test_rate_limit_or_outage_ends_the_call_without_a_try_for_each_name(
     assert (len(writes(mock)), outcome.retry_after) == (tries, wait)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("mock", ["digitalocean"], indirect=True)
 async def test_child_process_is_ended_only_when_it_makes_no_progress(
     mock: Mock, monkeypatch: pytest.MonkeyPatch

@@ -26,7 +26,7 @@ from tests.servers.knot import ZONE, Knot
 from tests.unit.manager.api.manager_api import HOSTNAMES, ME, running_manager
 from tests.unit.manager.ingress.certificates.builders import ingress_on, routed
 
-pytestmark = [pytest.mark.release, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
+pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore::DeprecationWarning")]
 
 ADDRESS = str(IPv4Address("127.64.0.0") + 2 * os.getpid())
 WILDCARD, DEEP = f"*.{ZONE}", f"a.b.{ZONE}"

@@ -127,7 +127,7 @@ def check_processes(pids, data_directory):
     assert writable <= {"dev", "proc", "sys", "git", "tmp"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("limit", "files", "text"),
     [
@@ -170,7 +170,7 @@ async def test_next_agent_removes_the_container(agent, is_started):
         await remove_git_jobs(engine)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_job_uses_the_agents_cas_and_proxy(agent, server, monkeypatch):
     shop = server.create("shop", is_public=True)
     server.ca.chmod(0o600)
@@ -200,7 +200,7 @@ async def test_host_without_git_says_what_to_install(agent, monkeypatch):
     assert "apt-get install git openssh-client" in event.result.message
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "text"),
     [(SCRATCH_FILES, "is set but empty"), (2 * SCRATCH_FILES, "over the limit")],

@@ -84,7 +84,7 @@ def cases():
     for number, kind in enumerate(IMAGE_FILES):
         for place, way in enumerate(WAYS):
             is_default = place == number % len(WAYS)
-            yield pytest.param(kind, way, marks=() if is_default else pytest.mark.release)
+            yield pytest.param(kind, way, marks=() if is_default else pytest.mark.slow)
 
 
 @pytest.mark.parametrize(("kind", "way"), list(cases()))

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.root
     [
         ("zeroed", 3_000_000),
         *(
-            pytest.param(way, size, marks=pytest.mark.release)
+            pytest.param(way, size, marks=pytest.mark.slow)
             for way, size in (("garbage", 10), ("cut", 5_000_000), ("unreadable", 10))
         ),
     ],

@@ -104,7 +104,7 @@ async def test_damaged_layer_is_not_pushed(store: ImageStore, registry: str) -> 
         await store.puller.describe(name, AUTH)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("moods", [[502, 504], [0, 0], [503, 0]])
 async def test_layer_upload_is_retried_after_temporary_errors(
     store: ImageStore, registry: str, moods: list[int]
@@ -121,7 +121,7 @@ async def test_layer_upload_is_retried_after_temporary_errors(
         assert (await store.puller.describe(f"{host}/x:1", AUTH)).digest == pushed.digest
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_throttled_upload_is_retried(store: ImageStore, registry: str) -> None:
     gateway = Gateway(registry)
     gateway.moods["PUT"] = [429] * 3

@@ -108,7 +108,7 @@ async def test_manager_gets_key_and_address_that_no_client_can_change(tmp_path: 
                 )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_requests_skip_a_stopped_manager_and_one_of_another_ca(tmp_path: Path) -> None:
     authority, port = new_authority(), free_port()
     async with (

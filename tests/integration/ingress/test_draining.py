@@ -60,7 +60,7 @@ def busy_task() -> Iterator[socket.socket]:
         yield listener
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_https_has_the_new_routes_when_they_are_reported(
     traefik: Traefik, route: Route, monkeypatch: pytest.MonkeyPatch
 ) -> None:

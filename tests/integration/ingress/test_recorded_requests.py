@@ -124,7 +124,7 @@ async def test_failed_and_slow_requests_are_stored_without_secrets(site: Recorde
     assert not any('code="0"' in series for *_, series in durations)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_requests_without_a_task_say_why(site: RecordedSite) -> None:
     pages = {
         "routers.web.middlewares": "pages",
@@ -151,7 +151,7 @@ async def test_requests_without_a_task_say_why(site: RecordedSite) -> None:
     }
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("site", [("--accesslog=true",)], indirect=True)
 async def test_setting_all_stores_a_repeated_read_once_and_no_probe(site: RecordedSite) -> None:
     site.apps.change(share=100)
@@ -169,7 +169,7 @@ async def test_setting_all_stores_a_repeated_read_once_and_no_probe(site: Record
     assert (found.status, found.path, found.task) == (200, "/new/500", old)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("site", [("--accesslog=true",)], indirect=True)
 async def test_cors_preflight_has_the_status_that_the_client_got(site: RecordedSite) -> None:
     cors = {

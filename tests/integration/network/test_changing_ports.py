@@ -73,7 +73,7 @@ async def test_no_request_fails_while_backends_change_and_agents_restart(
     _log.info("load", requests=asked)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["tcp", "udp", "sctp"])
 async def test_rule_update_size_is_independent_of_the_number_of_ports(
     networks: Networks, protocol: Protocol, monkeypatch: pytest.MonkeyPatch

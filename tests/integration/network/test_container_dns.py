@@ -337,7 +337,7 @@ def test_queries_reach_the_server_on_a_host_in_a_user_namespace() -> None:
     assert done.returncode == 0, done.stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_unchanged_rules_are_not_polled(
     keeper: Keeper, monkeypatch: pytest.MonkeyPatch
 ) -> None:

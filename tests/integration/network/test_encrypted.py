@@ -187,7 +187,7 @@ async def test_tasks_reach_each_other_without_plaintext_on_the_link(sealed: Seal
     assert "mtu 1390" in in_task(one, "ip", "link", "show", "eth0")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_unresponsive_peer_is_logged_once(sealed: Sealed) -> None:
     def told(logs: Sequence[Mapping[str, Any]], of: str) -> list[str]:
         return [str(entry["address"]) for entry in logs if entry["event"].startswith(of)]
@@ -286,7 +286,7 @@ async def test_no_plaintext_is_sent_when_the_tunnel_is_missing(sealed: Sealed) -
                 await sealed.hosts["a"].repair()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [
@@ -314,7 +314,7 @@ async def test_damage_is_repaired(sealed: Sealed, damage: str) -> None:
     assert sealed.keys("a") == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_connections_outlive_the_agent(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     path = Path(f"/proc/{os.getpid()}/fd") / str(os.open(one.netns_path, os.O_RDONLY))
@@ -356,7 +356,7 @@ async def test_key_rotation_keeps_connections(sealed: Sealed) -> None:
         await connection.close()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
@@ -371,7 +371,7 @@ async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed
         assert len(sealed.keys("b")) == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_tunnel_is_removed_with_the_last_container(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
@@ -383,7 +383,7 @@ async def test_tunnel_is_removed_with_the_last_container(sealed: Sealed) -> None
     assert sealed.keys("b")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_task_waits_until_the_tunnel_can_be_created(
     sealed: Sealed, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -57,7 +57,7 @@ async def networks(guard: Firewalld) -> AsyncIterator[Networks]:
     assert "shoal" not in leftovers("a")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_networking_works_with_firewalld_and_after_its_reload(
     networks: Networks, guard: Firewalld
 ) -> None:

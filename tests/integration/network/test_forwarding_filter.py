@@ -93,7 +93,7 @@ async def test_forwarding_for_other_machines_stays_blocked_after_restart(
             assert (await ask(web.netns_path, PRIVATE[0], 80))[0] == "private"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_router_keeps_routing_unless_the_filter_is_requested(tmp_path: Path) -> None:
     set_forwarding(1)
     async with agent(tmp_path):

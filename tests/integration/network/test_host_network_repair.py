@@ -107,7 +107,7 @@ async def test_adopt_removes_unknown_endpoints(networks: Networks) -> None:
         await new.attach("next", ON_BRIDGE, binding)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [
@@ -177,7 +177,7 @@ def _switch(name: str) -> str:
     return in_host("a", "sysctl", "-n", name).strip()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_hundred_containers_leak_no_links_rules_or_descriptors(
     networks: Networks,
 ) -> None:
@@ -195,7 +195,7 @@ async def test_hundred_containers_leak_no_links_rules_or_descriptors(
     assert len(os.listdir("/proc/self/fd")) == descriptors
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_repeated_detach_frees_the_port_after_a_failure(networks: Networks) -> None:
     host = networks["a"]
     ports = [PortBinding(container_port=80, host_port=8080)]

@@ -27,7 +27,7 @@ from tests.integration.network.test_container_dns import (
 from tests.integration.supervisor.running import RunningHost, gone, host
 from tests.polling import until
 
-pytestmark = [pytest.mark.root, pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 AGENT = "tests.integration.network.programs.dns_agent"
 PRELUDE = """

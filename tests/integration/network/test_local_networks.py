@@ -172,7 +172,7 @@ def use_a_link_index(netns: Path | str) -> int:
     return index
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.skipif(kernel_version() < (6, 8), reason=f"{UNSUPPORTED}: needs Linux 6.8")
 async def test_new_interface_is_active_at_once(host: HostNetwork) -> None:
     """The kernel activates it late on a busy host, and if both veth ends have one index."""
@@ -416,7 +416,7 @@ async def test_egress_uses_configured_source_address(host: HostNetwork) -> None:
         assert await ask(two.netns_path, ADDRESSES[OUTSIDE], 81) == ("far", ADDRESSES["a"])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_fifty_removed_networks_leave_no_links_routes_or_rules(host: HostNetwork) -> None:
     def there() -> tuple[str, ...]:
         shown = ("ip -br link", "ip route", "ip -6 route", "ip rule")

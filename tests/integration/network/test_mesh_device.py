@@ -69,7 +69,7 @@ def send(path: Path | str, address: str, port: int, text: bytes, source: str = "
         sender.sendto(text, (address, port))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_relay_carries_containers_traffic_as_ciphertext(mesh: MeshHosts) -> None:
     in_host("a", "iptables", "-w", "-N", "DOCKER-USER")
     in_host("a", "iptables", "-w", "-A", "FORWARD", "-j", "DOCKER-USER")
@@ -98,7 +98,7 @@ async def test_relay_carries_containers_traffic_as_ciphertext(mesh: MeshHosts) -
     assert not on_wire.holds(b"still here")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_guards_close_ports_to_outsiders_and_containers(mesh: MeshHosts) -> None:
     set_bridge_filter("b", "1")
     container = (await mesh["b"].network.attach("container", ON_BRIDGE)).netns_path
@@ -150,7 +150,7 @@ async def test_guards_close_ports_to_outsiders_and_containers(mesh: MeshHosts) -
         await until(lambda: mesh["a"].run(shown).split() == [mesh["b"].public_key])
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_device_outlives_the_agent_and_returns_after_damage(mesh: MeshHosts) -> None:
     a, b = mesh["a"], mesh["b"]
     assert b.files.key_path.stat().st_mode & 0o777 == 0o600

@@ -45,7 +45,7 @@ async def await_path(host: MeshHost, peer: str, wanted: Callable[[MeshPath], boo
     return (await until(host.paths, lambda paths: wanted(paths[peer]), 180, pause=0.2))[peer]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_path_moves_between_relay_and_direct_endpoint(tmp_path: Path) -> None:
     between = f"ip saddr {{ {ADDRESSES['b']}, {ADDRESSES['c']} }}"
     endpoint = f"{ADDRESSES['c']}:{PORTS['c']}"

@@ -284,7 +284,7 @@ async def test_networks_unknown_after_a_restart_are_left_alone(
         await opened.close()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "damage",
     [
@@ -408,7 +408,7 @@ async def test_change_among_thousand_endpoints_writes_only_the_difference(
     assert entries.count("10.99.0.2") == 980
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_ended_tasks_leak_no_devices_rules_or_descriptors(
     networks: Networks, managers: Managers
 ) -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.network.lab import SUBNETS, Networks, in_host
 
-pytestmark = [pytest.mark.root, pytest.mark.release]
+pytestmark = [pytest.mark.root, pytest.mark.slow]
 
 _MEASURE = """
 import asyncio, json, sys

@@ -415,7 +415,7 @@ async def _told(client: socket.socket) -> str:
         return (await loop.sock_recv(client, 100)).decode()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_pending_connection_to_lost_host_moves_to_other_backend(
     networks: Networks,
 ) -> None:

@@ -134,7 +134,7 @@ def test_restarted_agent_keeps_its_keys(ends: tuple[End, End]) -> None:
     assert " 0% packet loss" in ping(slot_of(b))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_key_rotation_loses_no_packets(ends: tuple[End, End]) -> None:
     a, b = ends
     settle(a, b)

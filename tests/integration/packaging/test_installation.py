@@ -119,7 +119,7 @@ async def install_beside_apt(
     return task.result()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_install_waits_for_apts_lock_and_is_done_once(system, host, tmp_path) -> None:
     package = small_package(tmp_path, NATIVE)
     states = await install_beside_apt(system, host, package)
@@ -134,7 +134,7 @@ async def test_install_waits_for_apts_lock_and_is_done_once(system, host, tmp_pa
     assert system.run(f"ls {PACKAGE_CACHE}") == "f" * 16
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_failed_install_names_the_cause_and_continues(system, host, tmp_path) -> None:
     with pytest.raises(FailedPrecondition, match=r"(?s)^a: apt-get could not.*python9"):
         await install(host, small_package(tmp_path, NATIVE, source="f" * 16, depends="python9"))
@@ -150,7 +150,7 @@ async def test_failed_install_names_the_cause_and_continues(system, host, tmp_pa
     assert said == f"installed {'e' * 16}"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_host_without_replication_is_installed_and_gets_it_later(
     system, host, tmp_path, capsys
 ) -> None:
@@ -185,7 +185,7 @@ async def test_keeper_gets_the_package_of_each_architecture(system, host, tmp_pa
     assert system.run(f"ls {PACKAGE_CACHE / SOURCE}").split() == [p.name for p in packages]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_replication_step_waits_for_apts_lock(system, host, tmp_path) -> None:
     package = small_package(tmp_path, NATIVE)
     await install(host, package)
@@ -194,7 +194,7 @@ async def test_replication_step_waits_for_apts_lock(system, host, tmp_path) -> N
     assert system.run("ls /run/replication")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_replication_step_is_shown_and_ends_at_its_limit(
     system, host, tmp_path, monkeypatch, capsys
 ) -> None:
@@ -207,7 +207,7 @@ async def test_replication_step_is_shown_and_ends_at_its_limit(
     system.until("! pgrep -f '^sleep 1000'", 10)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_install_on_the_host_waits_for_the_lock_and_never_interrupts_dpkg(system) -> None:
     system.run(_ADD_SLOW_PACKAGE)
     code = "from shoal.cli.install.packages import *; install_packages(['/tmp/slow.deb'])"
@@ -225,7 +225,7 @@ def test_install_on_the_host_waits_for_the_lock_and_never_interrupts_dpkg(system
     assert "Status: install ok installed" in system.run("dpkg -s slow")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("is_given", [True, False], ids=["given", "built by a host"])
 async def test_damaged_package_in_the_cache_is_not_used(
     system, host, tmp_path, is_given
@@ -242,7 +242,7 @@ async def test_damaged_package_in_the_cache_is_not_used(
     assert await install(host, package) == ["Uploading", "Installing", "Installed"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_damaged_package_of_the_manager_is_built_again(system, host, tmp_path) -> None:
     facts = replace(await read_facts(host), architecture="amd64")
 
@@ -293,7 +293,7 @@ def with_sudo_rs(system: ScratchSystem, tmp_path: Path) -> None:
     system.run(_ADD_SUDO_RS)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.usefixtures("with_sudo_rs")
 async def test_install_through_sudo_rs_with_a_password(system, tmp_path, monkeypatch) -> None:
     module = "shoal.cli.client.remote_host"

@@ -60,7 +60,7 @@ def test_only_packages_of_the_current_code_are_taken_from_dist(tmp_path, monkeyp
     ]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_new_node_gets_the_clusters_build_from_another_client(
     cluster: Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -89,7 +89,7 @@ async def test_host_serves_only_its_packages(cluster: Client) -> None:
         await cluster.send("GET", HOST_PACKAGE_DOWNLOAD.path(kind="passwd"))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_installed_files_are_packed_into_the_same_wheel(tmp_path: Path) -> None:
     wheel = pack_wheel()
     with ZipFile(io.BytesIO(wheel)) as archive:

@@ -72,7 +72,7 @@ def build(root: Path, target: str) -> list[str]:
     return install_wheel(wheel, "arm64", root / target).split()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_newer_library_reaches_the_package_only_after_a_refresh(lock, index, tmp_path):
     first = build(tmp_path, "first")
     publish(tmp_path, "web", "1.1", needs="parser")
@@ -83,7 +83,7 @@ def test_newer_library_reaches_the_package_only_after_a_refresh(lock, index, tmp
     assert index not in lock.read_text()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_wheel_added_to_a_locked_version_is_not_used(lock, tmp_path):
     publish(
         tmp_path, "parser", "1.0", files={"new.py": ""}, tag="cp311-abi3-manylinux2014_aarch64"
@@ -97,7 +97,7 @@ def test_wheel_added_to_a_locked_version_is_not_used(lock, tmp_path):
     assert not (tmp_path / "package/new.py").exists()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_changed_wheel_fails_the_build(lock, tmp_path, capfd):
     publish(tmp_path, "parser", "1.0", files={"changed.py": ""})
     with pytest.raises(subprocess.CalledProcessError):
@@ -105,7 +105,7 @@ def test_changed_wheel_fails_the_build(lock, tmp_path, capfd):
     assert "Hash mismatch" in capfd.readouterr().err
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_refresh_keeps_the_lock_if_an_architecture_has_no_wheel(lock, tmp_path):
     before = lock.read_text()
     publish(tmp_path, "parser", "2.0", tag="cp311-abi3-manylinux2014_x86_64")
@@ -114,12 +114,12 @@ def test_refresh_keeps_the_lock_if_an_architecture_has_no_wheel(lock, tmp_path):
     assert lock.read_text() == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_locked_libraries_have_wheels_for_all_hosts():
     libraries.check_wheels(ROOT / LOCK)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("processor", ["x86_64", "aarch64"])
 def test_client_needs_no_compiler_on_macos(processor, monkeypatch):
     monkeypatch.setenv("MACOSX_DEPLOYMENT_TARGET", "14.0")

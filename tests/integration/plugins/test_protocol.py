@@ -258,7 +258,7 @@ def read_entries(fifo: str, count: int) -> list[LogEntry]:
         ]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_log_delay_is_reported_until_plugin_reads_lines(nas: Scripted) -> None:
     (nas.directory / "log").write_text("1970-01-01T00:00:01.000000000+00:00 stderr F line\n")
     stream = LogStream(make_plugins(nas.directory).registry, "nas", {"ContainerID": "a"})

@@ -51,7 +51,7 @@ async def test_synced_write_survives_a_power_cut_of_both_nodes(pair: Pair) -> No
         assert node.files() == {1: row}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_caught_up_blocks_survive_a_power_cut_of_the_copy(pair: Pair) -> None:
     a, b, _, disk_b = pair
     await a.copy.use_sink()
@@ -64,7 +64,7 @@ async def test_caught_up_blocks_survive_a_power_cut_of_the_copy(pair: Pair) -> N
     assert b.files() == {1: row}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_write_that_the_copy_refuses_fails_and_the_next_agent_knows(pair: Pair) -> None:
     a, b, _, disk_b = pair
     await a.write(1, b"row")
@@ -87,7 +87,7 @@ async def test_write_that_the_copy_refuses_fails_and_the_next_agent_knows(pair: 
     await cut_power(b, disk_b)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("peer", ["sink", "stale copy"])
 async def test_failed_local_read_is_not_answered_by_the_peer(pair: Pair, peer: str) -> None:
     a, b, disk_a, _ = pair
@@ -103,7 +103,7 @@ async def test_failed_local_read_is_not_answered_by_the_peer(pair: Pair, peer: s
     await cut_power(a, disk_a)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_volume_stays_writable_on_full_disks_and_only_a_snapshot_breaks(
     pair: Pair,
 ) -> None:

@@ -83,7 +83,7 @@ async def test_random_data_reads_back_from_the_other_copy(
     assert [content == data for content in b.files().values()] == [True]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_images_are_equal_after_catch_ups_and_snapshots_under_load(
     nodes: Nodes, rounds: int
 ) -> None:
@@ -126,7 +126,7 @@ async def test_catch_up_sends_only_what_was_written_since_the_checkpoint(nodes: 
     assert CHUNK <= json.loads(event)["data"]["len"] < 4 * CHUNK
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_cancelled_operations_can_be_repeated(nodes: Nodes, rounds: int) -> None:
     a, b = nodes
     await a.copy.create(SIZE)
@@ -152,7 +152,7 @@ async def test_cancelled_operations_can_be_repeated(nodes: Nodes, rounds: int) -
     assert await compare(a, b) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_command_waits_while_cancelled_ones_fill_the_monitors_backlog(
     nodes: Nodes,
 ) -> None:
@@ -170,7 +170,7 @@ async def test_command_waits_while_cancelled_ones_fill_the_monitors_backlog(
     assert await waiting
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_cancelling_a_catch_up_without_a_link_fails_no_write(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -187,7 +187,7 @@ async def test_cancelling_a_catch_up_without_a_link_fails_no_write(nodes: Nodes)
     assert (await a.copy.observe()).fault is None
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_sink_of_an_interrupted_switch_acknowledges_nothing(
     nodes: Nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -209,7 +209,7 @@ async def test_sink_of_an_interrupted_switch_acknowledges_nothing(
     assert b.files() == {1: b"one copy", 2: b"two copies"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_next_agent_removes_a_snapshot_that_was_left(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -222,7 +222,7 @@ async def test_next_agent_removes_a_snapshot_that_was_left(nodes: Nodes) -> None
     await abandoned.__aexit__(asyncio.CancelledError, asyncio.CancelledError(), None)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_file_system_error_is_a_fault_and_the_next_mount_repairs_it(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -259,7 +259,7 @@ async def test_image_without_a_file_system_is_never_formatted(nodes: Nodes) -> N
     assert len(set(await a.copy.hashes(0, SIZE // CHUNK))) == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_trim_and_holes_keep_the_reservation_and_equal_images(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -273,7 +273,7 @@ async def test_trim_and_holes_keep_the_reservation_and_equal_images(nodes: Nodes
     assert all(node.image.stat().st_blocks * 512 >= SIZE for node in nodes)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_mount_in_a_container_prevents_a_clean_stop_and_a_second_mount(
     nodes: Nodes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -69,7 +69,7 @@ def test_self_test_finds_the_corruption_of_debian_12s_build(tmp_path: Path) -> N
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_self_test_ends_a_daemon_that_stalls(tmp_path: Path) -> None:
     stall = "(until [ -e pid ]; do sleep 0.01; done; kill -STOP $$) &"
     stalling = install(tmp_path, "10.0.13", f'{stall}\nexec {find_qemu().storage_daemon} "$@"')
@@ -141,7 +141,7 @@ def test_sandbox_without_a_network_tries_the_download_once(tmp_path, monkeypatch
     assert second == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_fetched_build_passes_the_self_test_after_a_move(tmp_path: Path) -> None:
     download_qemu(tmp_path / "qemu")
     moved = shutil.move(tmp_path / "qemu", tmp_path / "other name")

@@ -48,7 +48,7 @@ def test_reboot_shuts_down_and_gives_a_new_boot_id(sandbox: Sandbox, host: Path)
     assert "m1 is off" in sandbox.call("reboot", "m1").stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_agents_request_reboots_its_host_each_time(sandbox: Sandbox, host: Path) -> None:  # noqa: F811
     run = host / "run"
 

@@ -142,7 +142,7 @@ def test_up_is_idempotent_and_exec_runs_inside_the_host(sandbox: Sandbox) -> Non
     assert sandbox.run("exec", "w1", "--", "ip", "route", "show", "default") == ""
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_stop_keeps_containers_and_a_power_cut_does_not(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "1", "--workers", "0")
     before = sandbox.hosts()["m1"]["pids"]
@@ -166,7 +166,7 @@ def test_stop_keeps_containers_and_a_power_cut_does_not(sandbox: Sandbox) -> Non
     assert set(sandbox.hosts()["m1"]["pids"]) == {"host", "agent", "manager", "etcd"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_kill_stops_one_daemon_or_all(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "1", "--workers", "0")
     before = sandbox.hosts()["m1"]["pids"]
@@ -184,7 +184,7 @@ def test_kill_stops_one_daemon_or_all(sandbox: Sandbox) -> None:
     assert sandbox.hosts()["m1"]["pids"] == {}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_link_command_cuts_and_restores_connectivity(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "2", "--workers", "1")
     m1 = sandbox.hosts()["m1"]["address"]
@@ -201,7 +201,7 @@ def test_link_command_cuts_and_restores_connectivity(sandbox: Sandbox) -> None:
     assert sandbox.call("link", "m1", "drop", "m1").returncode == 1
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_link_loss_drops_the_given_share_of_packets(sandbox: Sandbox) -> None:
     sandbox.run("up", "--bare", "--managers", "2", "--workers", "1")
     m1, m2 = (sandbox.hosts()[name]["address"] for name in ("m1", "m2"))
@@ -225,7 +225,7 @@ def test_link_loss_drops_the_given_share_of_packets(sandbox: Sandbox) -> None:
         assert "takes 0 to 100" in sandbox.call("link", "m1", "loss", *wrong).stderr
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_hosts_behind_nat_reach_out_and_cannot_be_reached(sandbox: Sandbox) -> None:
     up = ("up", "--bare", "--managers=1", "--behind-nat=w2", "--behind-nat= W1")
     sandbox.run(*up)
@@ -276,7 +276,7 @@ def isolated(directory: Path) -> Iterator[Sandbox]:
         yield made
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_uplink_does_not_forward_to_home_or_mesh_addresses(isolated: Sandbox) -> None:
     up = ("up", "--bare", "--uplink", "--managers=1")
     isolated.run(*up, "--workers=0")
@@ -301,7 +301,7 @@ def test_failed_host_start_is_cleaned_up(sandbox: Sandbox) -> None:
     assert traces(sandbox) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_concurrent_sandboxes_get_separate_subnets(sandbox: Sandbox, directory: Path) -> None:
     (directory / "second").mkdir()
     second = Sandbox(directory / "second", f"{sandbox.name}-b")

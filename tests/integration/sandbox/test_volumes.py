@@ -46,7 +46,7 @@ def start_writer(state: Path) -> "subprocess.Popen[bytes]":
     return subprocess.Popen(["sh", "-c", write], stderr=subprocess.DEVNULL)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_power_cut_releases_a_stalled_volume(sandbox: Sandbox, state: Path) -> None:  # noqa: F811
     number = (state / "mount").stat().st_dev
     device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}")
@@ -60,7 +60,7 @@ def test_power_cut_releases_a_stalled_volume(sandbox: Sandbox, state: Path) -> N
     eventually((device / "diskseq").read_text, lambda use: use != this_use)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_watchdog_frees_a_stalled_writer_when_its_test_is_killed(state: Path) -> None:
     os.kill(engines_below(state)[0], signal.SIGSTOP)
     writer = start_writer(state)
@@ -73,7 +73,7 @@ def test_watchdog_frees_a_stalled_writer_when_its_test_is_killed(state: Path) ->
     eventually((state / "cleaned").exists, bool)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_watchdog_ends_the_engine_at_its_deadline_and_fails_the_test(state: Path) -> None:
     with (
         pytest.raises(AssertionError, match="watchdog ended the volumes"),

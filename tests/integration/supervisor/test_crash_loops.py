@@ -54,7 +54,7 @@ def test_clients_wait_for_a_restart_and_get_the_cause_of_a_crash_loop(tmp_path: 
         )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_commands_name_the_crash_of_an_agent_that_never_served(tmp_path: Path) -> None:
     (tmp_path / "crash").write_text("no such table")
     with host(tmp_path, CRASHING) as running:

@@ -61,7 +61,7 @@ def test_client_gets_the_error_of_a_failed_start(tmp_path: Path) -> None:
     assert f"Shoal cannot start: cannot create {tmp_path}/state" in answer
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("file", "content", "cause"),
     [
@@ -79,7 +79,7 @@ def test_client_gets_the_error_of_a_damaged_module(tmp_path: Path, file, content
     assert "journalctl -u shoal" in answer
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["ps", "status", "doctor", "dial-stdio"])
 def test_command_names_the_damaged_module_of_the_supervisor(tmp_path: Path, verb: str) -> None:
     damage_installation(tmp_path, "supervisor/main_loop.py", b"def (")

@@ -43,7 +43,7 @@ def check_stops_on_sigterm(running: RunningHost) -> None:
     assert all(map(gone, children))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("calls", "error"),
     [

@@ -51,7 +51,7 @@ def test_hung_child_is_restarted_alone(tmp_path: Path, name, fault, cause) -> No
         assert cause in killed["cause"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_child_that_keeps_hanging_is_reported_and_gets_more_time(tmp_path: Path) -> None:
     (tmp_path / "hang").touch()
     with impatient_host(tmp_path) as running:
@@ -79,7 +79,7 @@ def test_pause_of_the_whole_host_restarts_nothing(tmp_path: Path) -> None:
         assert not running.events("hung child killed")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_child_that_never_beats_is_restarted_only_if_it_is_stopped(tmp_path: Path) -> None:
     with impatient_host(tmp_path, TRIVIAL) as running:
         first = serving(running, "agent")

@@ -19,7 +19,7 @@ def test_first_advice_ends_the_problem(row: Row, tmp_path: Path) -> None:
     play(lambda user: user.play(row), tmp_path, row.size)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.name)
 def test_problem_stays_if_nobody_follows_the_advice(row: Row, tmp_path: Path) -> None:
     """Otherwise its row would pass with any advice."""

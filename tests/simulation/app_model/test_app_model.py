@@ -12,7 +12,7 @@ _SECTIONS = Path(__file__).with_name("histories.txt").read_text().strip().split(
 KEPT = {title.removeprefix("# "): lines for title, *lines in map(str.splitlines, _SECTIONS)}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(4, full=50, fresh=100)
 def test_random_histories_follow_the_rules(seed: int) -> None:
     explore(seed, Counter())

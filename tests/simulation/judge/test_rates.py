@@ -63,7 +63,7 @@ def test_canary_without_a_failure_ends_early_unless_its_duration_is_set(rate, se
         assert tally(with_whole_duration(case), 1).seconds == [30]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("name", HARMFUL)
 def test_early_end_misses_little_that_the_whole_duration_finds(name, request):

@@ -79,7 +79,7 @@ SHORT = {
 
 def _cases() -> Iterator[object]:
     for case in product(COMMANDS | ON_STOPPED_APP, COMMANDS, DELAYS):
-        yield pytest.param(*case, marks=() if case in SHORT else pytest.mark.release)
+        yield pytest.param(*case, marks=() if case in SHORT else pytest.mark.slow)
 
 
 @pytest.mark.parametrize(("first", "second", "delay"), list(_cases()))

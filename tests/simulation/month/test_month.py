@@ -43,7 +43,7 @@ def run_rounds(count, seconds, measure, each_round, often):
     return samples
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(1200)
 def test_everything_levels_off_in_a_month():
     def measure(world):

@@ -69,7 +69,7 @@ def test_fix_for_a_failing_version_does_not_wait_for_the_whole_canary():
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_aborted_version_can_be_deployed_again():
     async def script(world):
         shop = world.developers["shop"]

@@ -70,7 +70,7 @@ def test_node_restarts_a_crashed_task_while_the_store_has_no_quorum(noticed):
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_manager_that_returns_during_the_delay_replaces_the_task():
     async def script(world):
         node, container = await deployed(world)
@@ -84,7 +84,7 @@ def test_manager_that_returns_during_the_delay_replaces_the_task():
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_task_that_crashed_before_a_boot_waits_for_a_manager():
     async def script(world):
         node, container = await deployed(world)
@@ -100,7 +100,7 @@ def test_task_that_crashed_before_a_boot_waits_for_a_manager():
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_restarted_task_stays_when_its_node_returns_and_gets_the_next_update():
     async def script(world):
         node, container = await deployed(world)
@@ -116,7 +116,7 @@ def test_restarted_task_stays_when_its_node_returns_and_gets_the_next_update():
     play(script)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_restarted_task_that_was_moved_stops_when_its_node_returns():
     def cache(world):
         return [
@@ -164,13 +164,13 @@ async def rename_now_and_then(world, rng):
         await user.deploy(options=NO_CANARY, patience=1.0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(2, full=6, fresh=40)
 def test_volume_has_one_writer_under_crashes_and_outages(seed):
     play(lambda world: crashes_and_outages(world, seed), seed)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_checks_notice_a_restart_after_the_end_was_reported(monkeypatch):
     async def report_the_end(manager):
         ended = replace(manager.status, state=TaskState.FAILED)

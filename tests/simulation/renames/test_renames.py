@@ -13,7 +13,7 @@ from tests.simulation.releases.users import NO_CANARY
 from tests.simulation.renames.world import APP, simulate
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(2, full=4, fresh=40)
 def test_volume_has_one_writer_under_random_faults(seed):
     history = simulate(seed)
@@ -48,7 +48,7 @@ async def hand_over_with_a_failing_image(world):
     "script",
     [
         rename_and_roll_back,
-        pytest.param(hand_over_with_a_failing_image, marks=pytest.mark.release),
+        pytest.param(hand_over_with_a_failing_image, marks=pytest.mark.slow),
     ],
 )
 def test_volume_has_one_writer(script):
@@ -56,7 +56,7 @@ def test_volume_has_one_writer(script):
     assert not history.violations, history.report()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_node_that_returns_after_a_day_stops_its_orphan_first(monkeypatch):
     monkeypatch.setattr(task_reaper, "ORPHANED_AFTER", timedelta(seconds=10))
 

@@ -47,7 +47,7 @@ def test_volume_has_one_writer_through_restarts_and_absent_agents(seed: int) -> 
         (planted_faults.promote_older_copy, (OLD_SNAPSHOT,), LOST, 10),
     ],
 )
-@pytest.mark.release
+@pytest.mark.slow
 def test_planted_fault_in_a_rule_is_detected(
     monkeypatch: pytest.MonkeyPatch,
     plant: planted_faults.Plant,

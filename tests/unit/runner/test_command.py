@@ -68,7 +68,7 @@ def test_release_resumes_after_a_kill_and_a_fix(first):
     assert [found.commit for found in read_record().passes.values()] == [candidate, fix]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_parallel_run_records_only_files_whose_tests_all_passed(first):
     endings = {
         "alone": "@pytest.mark.alone\ndef test_b(): pass",
@@ -102,7 +102,7 @@ def test_pass_counts_from_the_candidate_on_until_its_file_changes(first):
         release_record.set_candidate("absent")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("words", [["-k", "test_a"], ["-m", "not alone"], ["--fresh-seed=5"]])
 def test_partial_run_and_search_record_nothing(first, words):
     code, output = run("--release", "upgrade", *words)

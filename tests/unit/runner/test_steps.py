@@ -47,7 +47,7 @@ def test_feature_that_the_kernel_lacks_is_named_and_allows_a_release(run):
     assert (result.verdict(), succeeded) == ("passed with skips", True)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source", ["", "import absent_module", "import os; os._exit(0)", "def test_a(): 1 / 0"]
 )
@@ -80,7 +80,7 @@ def test_one_junit_report_has_the_tests_of_all_steps(run):
     assert result.passed == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_fresh_seed_that_fails_is_kept_once_and_runs_from_then_on(run):
     source = "@pytest.mark.seeds(2, full=4, fresh=3)\ndef test_a(seed): assert seed != 101"
     assert run(source, "--full", "--fresh-seed=100").passed == 6
@@ -89,7 +89,7 @@ def test_fresh_seed_that_fails_is_kept_once_and_runs_from_then_on(run):
     assert failed_seeds(Path()) == {"test_it.py::test_a": [101]}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_seed_determines_the_examples_of_hypothesis(run):
     source = """
 from hypothesis import given, settings, strategies

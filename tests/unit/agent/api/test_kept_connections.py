@@ -260,7 +260,7 @@ async def test_event_stream_leaks_no_connection(tmp_path: Path) -> None:
         ] == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("is_open", [True, False], ids=["kept", "new"])
 @pytest.mark.parametrize("turns", range(10))
 async def test_stopping_manager_handles_request_or_leaves_it_unread(

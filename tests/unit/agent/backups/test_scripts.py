@@ -37,7 +37,7 @@ async def script_with_server(server: str, text: str):
         yield Script(SimpleNamespace(piped=piped), container, "the dump", text, {})
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_busy_server_hides_a_silent_dump_only_for_a_while() -> None:
     async with script_with_server("while :; do :; done", "sleep 20; echo dump") as script:
         script.trusts_server_for = 0.5
@@ -46,7 +46,7 @@ async def test_busy_server_hides_a_silent_dump_only_for_a_while() -> None:
                 await anext(script.read(None))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_wait_is_repeated_only_while_the_server_uses_its_disk(tmp_path) -> None:
     waits, written = tmp_path / "waits", tmp_path / "written"
     with tempfile.NamedTemporaryFile(dir="/var/tmp") as log:  # /tmp may be in memory

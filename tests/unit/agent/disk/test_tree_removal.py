@@ -10,7 +10,7 @@ from agent.disk.tree_removal import remove_tree
 DEPTH = 3000
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_a_deep_tree_is_removed(tmp_path: Path) -> None:
     top = tmp_path / "top"
     top.mkdir()

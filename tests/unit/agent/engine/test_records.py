@@ -43,7 +43,7 @@ def test_newest_record_wins_and_file_stays_small(directory: Path) -> None:
     assert file.stat().st_mode & 0o777 == 0o600
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_torn_write_falls_back_to_previous_record(directory: Path) -> None:
     records.save(directory, RECORD)
     whole = (directory / records.FILE_NAME).read_bytes()

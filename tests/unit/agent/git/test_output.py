@@ -28,7 +28,7 @@ def test_lines_are_printable_and_masked_across_chunks():
     assert result.message == "no; xxxxx\\x07"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_long_log_keeps_its_beginning_and_its_end():
     output = new_output()
     for _ in range(300):

@@ -36,7 +36,7 @@ def parsed(kind: type[tarfile.TarInfo], header: bytes) -> Any:
         return type(error)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("byte", [b"\0", b"1", b"8", b" ", b"/", b"\x80"])
 @pytest.mark.parametrize("kind", [b"0", b"2", b"L"])
 def test_header_with_any_changed_byte_is_read_as_tarfile_reads_it(
@@ -115,7 +115,7 @@ def contents(file: Any, mode: Any) -> list[Any]:
     return found
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [

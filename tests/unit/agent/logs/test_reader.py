@@ -75,7 +75,7 @@ async def test_garbage_from_power_cut_hides_no_line(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(20)
 async def test_random_queries_match_the_reference_reader(tmp_path: Path, seed: int) -> None:
     chance = random.Random(seed)

@@ -46,7 +46,7 @@ def test_every_kind_of_host_gets_its_best_path():
     assert dual.path_to(cloud).round_trip_seconds == pytest.approx(0.02)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(6)
 def test_random_mesh_connects_despite_wrong_clocks_and_loss(seed):
     network = Network(seed, skew=3600, **DISTANT)
@@ -231,7 +231,7 @@ def test_name_with_a_new_address_is_followed():
     assert network.seconds_until(network.is_connected) < 4
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_distant_lossy_paths_do_not_flap():
     network = Network(**DISTANT)
     two_relays_and_two_homes(network)

@@ -88,7 +88,7 @@ def _deleted(change: VipChange) -> list[tuple[VipState, int, int]]:
     return gone
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @given(st.lists(states, max_size=6))
 def test_any_sequence_of_changes_reaches_desired_backends(
     path: list[dict[str, Backends]],

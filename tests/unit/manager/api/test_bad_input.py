@@ -82,7 +82,7 @@ def judged(model: type[msgspec.Struct], one: Spoiled) -> ClusterError | None:
     return None
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "entry", [e for e in CLUSTER if e.model is not None], ids=lambda entry: str(entry.route)
 )

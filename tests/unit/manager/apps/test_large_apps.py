@@ -21,7 +21,7 @@ def subnets(shop: AppCluster) -> list[str]:
     return [pool.subnet for pool in network.pools]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_update_succeeds_with_one_free_address(shop: AppCluster) -> None:
     networks = {"networks": {"default": {"ipam": {"config": [{"subnet": "10.9.6.0/28"}]}}}}
@@ -41,7 +41,7 @@ async def test_update_waits_for_memory_that_other_updates_release(shop: AppClust
     assert (await shop.deploy(services(3, "slow:2", deploy=deploy))).succeeded
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_new_network_is_sized_for_the_app(shop: AppCluster) -> None:
     assert (await shop.deploy(replicas(260))).succeeded
@@ -49,7 +49,7 @@ async def test_new_network_is_sized_for_the_app(shop: AppCluster) -> None:
     assert not shop.memory.all_keyed(NetworkDemand)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_existing_network_gets_additional_subnet(shop: AppCluster) -> None:
     await shop.deploy(replicas(1))

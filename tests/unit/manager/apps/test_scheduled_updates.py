@@ -133,7 +133,7 @@ async def test_rolled_back_digest_is_skipped_after_its_versions_are_gone(
     assert not shop.memory.keyed(ScheduledUpdates, APP).rejected
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_rolled_back_digest_is_skipped_after_many_updates_of_another_service(
     shop: AppCluster,

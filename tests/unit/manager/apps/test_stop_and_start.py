@@ -274,7 +274,7 @@ async def test_scale_refuses_other_modes_and_asks_before_sharing_a_volume(cluste
         await scale(cluster, confirmed=(), db=2)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "names", "options", "ended"),
     [

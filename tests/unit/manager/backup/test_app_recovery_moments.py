@@ -54,7 +54,7 @@ async def check_restored(place: Place, images=IMAGES) -> None:
         assert (cluster.images(), new.apps.content("shop_db")) == (images, "rows")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", FAILING)
 def test_backup_after_a_failed_deploy_has_the_release_that_runs(failure) -> None:
     async def scenario(place: Place) -> None:
@@ -67,7 +67,7 @@ def test_backup_after_a_failed_deploy_has_the_release_that_runs(failure) -> None
     run_virtually(scenario(Place()))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", ["service", "migration", "added service"])
 def test_backup_during_a_deploy_that_fails_has_the_release_before_it(failure) -> None:
     async def scenario(place: Place) -> None:

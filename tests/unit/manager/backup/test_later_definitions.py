@@ -143,7 +143,7 @@ async def test_changed_app_starts_only_with_its_newer_definition_and_its_data(pl
         assert not (await new.shop.deploy(WITH_QUEUE, FILES)).changed
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_nothing_newer_than_the_time_is_used(place) -> None:
     async with recreated(place, *await lose_changed_shop(place)) as cluster:
@@ -154,7 +154,7 @@ async def test_nothing_newer_than_the_time_is_used(place) -> None:
         assert cluster.new.apps.content("shop_db") == "rows"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_app_that_already_runs_is_named_and_not_replaced(place) -> None:
     async with recreated(place, (await lose_changed_shop(place))[0]) as cluster:
@@ -168,7 +168,7 @@ async def test_app_that_already_runs_is_named_and_not_replaced(place) -> None:
         assert await cluster.definitions.bring_back("shop") == LaterDefinition()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_service_that_once_had_a_volume_waits_for_the_newer_definition(place) -> None:
     async with defined_apps(place) as old:
@@ -184,7 +184,7 @@ async def test_service_that_once_had_a_volume_waits_for_the_newer_definition(pla
         await cluster.finish()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_deploy_from_the_project_makes_a_damaged_definition_needless(place) -> None:
     async with recreated(place, (await lose_changed_shop(place))[0]) as cluster:
@@ -199,7 +199,7 @@ async def test_deploy_from_the_project_makes_a_damaged_definition_needless(place
         assert await cluster.definitions.bring_back("shop") == LaterDefinition()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_interrupted_replacement_is_continued(place) -> None:
     async with recreated(place, (await lose_changed_shop(place))[0]) as cluster:
@@ -220,7 +220,7 @@ async def test_interrupted_replacement_is_continued(place) -> None:
         assert cluster.new.apps.content("shop_jobs") == "queued"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_definition_without_its_images_leaves_the_app_as_it_is(place) -> None:
     async with recreated(place, (await lose_changed_shop(place))[0]) as cluster:
@@ -233,7 +233,7 @@ async def test_definition_without_its_images_leaves_the_app_as_it_is(place) -> N
         assert len(cluster.view.services_of_app("shop")) == 2
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_refused_definition_leaves_the_app_as_it_is(place) -> None:
     secret = PayloadSpec(name="k", data=b"of somebody else")
@@ -274,7 +274,7 @@ async def test_first_definition_that_changes_nothing_replaces_nothing(place) -> 
         assert await cluster.definitions.find() == LaterApps()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_place
 async def test_service_that_a_user_had_stopped_stays_stopped(place) -> None:
     taken, _ = await lose_changed_shop(place)

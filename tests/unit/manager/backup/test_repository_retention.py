@@ -33,7 +33,7 @@ def hourly(kept: list[Snapshot], start: datetime, days: int, **fields) -> list[S
     return kept
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_default_keeps_hours_days_weeks_and_months_although_hosts_and_paths_change() -> None:
     times = [f"{kept.time:%m-%d %H}" for kept in hourly([], START, 200)]
     assert times[-24:] == [f"07-19 {hour:02}" for hour in range(24)]

@@ -69,7 +69,7 @@ async def take_backups(manager: Manager, save: Save, images: AsyncMock | None = 
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_failure_is_reported_and_next_backup_has_all_persistent_keys(
     tmp_path: Path,
 ) -> None:
@@ -196,7 +196,7 @@ def test_invalid_schedule_is_rejected(wrong: ScheduleRequest, reason: str) -> No
         set_schedule(tables(), wrong, Sealer(KEY), at(0))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_restored_schedule_keeps_backups_from_before_the_restore(tmp_path: Path) -> None:
     before, after = (
         f"shoal-{CLUSTER[:12]}-{at(seconds):%Y%m%dT%H%M%SZ}.backup" for seconds in (-30, -10)
@@ -237,7 +237,7 @@ async def test_backup_succeeds_if_an_old_one_cannot_be_deleted(tmp_path: Path) -
     assert set(await Directory(tmp_path).names("")) == {Path(new).name, locked}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_file_that_a_command_asked_for_stays_seven_days(tmp_path: Path) -> None:
     clock = SimpleNamespace(now=lambda: at(0))
     async with running_manager() as manager:

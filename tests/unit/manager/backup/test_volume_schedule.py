@@ -141,7 +141,7 @@ async def test_missed_backup_is_overdue_without_a_leader(apps) -> None:
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_backups_are_thinned_and_verified_but_kept_while_damaged(apps) -> None:
     await apps.deploy(app_with("data"))

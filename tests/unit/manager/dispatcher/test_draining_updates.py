@@ -201,7 +201,7 @@ async def test_no_drain_checks_or_writes_while_no_task_is_stopping() -> None:
         assert await made.written() == 0
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(12)
 async def test_random_faults_never_drain_early_and_always_drain_eventually(seed: int) -> None:
     async with world(seed, 3) as made:

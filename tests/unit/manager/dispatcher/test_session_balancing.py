@@ -109,7 +109,7 @@ def _without_session(event: Event) -> bool:
     return isinstance(node, Node) and node.id.startswith("n") and node.session is None
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.looptime
 async def test_sessions_spread_from_one_manager_to_all() -> None:
     async with world(1, 3) as made:

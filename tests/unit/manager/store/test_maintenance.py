@@ -216,7 +216,7 @@ async def moved(log: RaftLog, store: Grown) -> bool:
     return store.entries > 0
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_raft_log_is_advanced_when_etcd_memory_grows() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)
@@ -234,7 +234,7 @@ async def test_raft_log_is_advanced_when_etcd_memory_grows() -> None:
         assert made.etcd.state.revision == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_raft_log_is_advanced_again_after_etcd_restarts() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)

@@ -150,7 +150,7 @@ def test_disk_that_cannot_mark_symlinks_gets_none_that_points_outside(elsewhere,
     assert os.listdir() == ["out"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_memory_does_not_grow_with_the_number_of_files(tmp_path):
     def peaks(files):
         (source := tmp_path / f"in{files}").mkdir()

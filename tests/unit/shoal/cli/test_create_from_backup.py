@@ -52,7 +52,7 @@ def read(*words) -> from_backup.Backup:
     return asyncio.run(from_backup.read_backup(arguments))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_scheduled_file_gives_its_place_and_the_time_is_for_the_volumes(place):
     backup = read("--from", place / NAME, "--at", "2020-01-02 03:00 UTC")
     assert (backup.facts.cluster_id, backup.facts.subnets) == ("a" * 25, ("10.31.0.0/16",))
@@ -116,7 +116,7 @@ def changed(place):
     return place
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_file_from_the_future_does_not_tell_the_current_passphrase(
     changed, monkeypatch, capsys
 ):
@@ -127,7 +127,7 @@ def test_file_from_the_future_does_not_tell_the_current_passphrase(
     assert not capsys.readouterr().err
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("given", "old"), [("current", "secret"), ("secret", "current")])
 def test_earlier_time_is_read_with_both_passphrases(changed, monkeypatch, given, old):
     monkeypatch.setenv(files.PASSPHRASE, given)
@@ -137,7 +137,7 @@ def test_earlier_time_is_read_with_both_passphrases(changed, monkeypatch, given,
     assert backup.origin.source.credentials.passphrase == "current"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("given", "other", "asked"),
     [("current", "secret", "earlier passphrase"), ("secret", "current", "current passphrase")],
@@ -155,7 +155,7 @@ def test_other_passphrase_is_asked_for_and_checked(changed, monkeypatch, given, 
     assert read("--from", changed, *EARLIER).origin.source.credentials.passphrase == "current"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("is_revoked", [False, True])
 def test_old_passphrase_is_enough_while_it_opens_the_repository(changed, capsys, is_revoked):
     """The newest file may have the passphrase of an intruder, or of a mistake."""
@@ -177,7 +177,7 @@ def test_old_passphrase_is_enough_while_it_opens_the_repository(changed, capsys,
         assert "does not open the newest backup" in capsys.readouterr().err
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_schedule_without_repositories_gets_the_current_passphrase_too(changed, monkeypatch):
     (changed / "volumes/rows").rmdir()
     monkeypatch.setenv(files.PASSPHRASE, "current")
@@ -186,7 +186,7 @@ def test_schedule_without_repositories_gets_the_current_passphrase_too(changed, 
     assert (origin.source, origin.passphrase) == (None, "current")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_earlier_passphrase_is_asked_for_if_the_later_files_are_gone(place, monkeypatch):
     subprocess.run(
         [tool("restic"), "init", "--quiet", "--no-cache", "--repo", place / "volumes/rows"],
@@ -200,7 +200,7 @@ def test_earlier_passphrase_is_asked_for_if_the_later_files_are_gone(place, monk
     assert read("--from", place).origin.source.credentials.passphrase == "current"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_unrevoked_old_passphrase_does_not_replace_the_current_one(changed, monkeypatch):
     async def has_both_keys(_storage, _folder, passphrase):
         return passphrase in ("current", "secret")

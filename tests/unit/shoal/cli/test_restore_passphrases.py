@@ -14,7 +14,7 @@ from shoal.model.backups.recreation import Origin
 from shoal.model.errors import InvalidArgument
 from tests.unit.shoal.cli.test_create_from_backup import EARLIER, NAME, NEWER, backup_file
 
-pytestmark = pytest.mark.release
+pytestmark = pytest.mark.slow
 
 
 class Sent(Exception):

@@ -35,7 +35,7 @@ def test_default_broad_and_link_local_routes_are_ignored(
     assert told(*routes) == expected
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_many_routes_are_aggregated() -> None:
     found = told(*(f"10.{n // 100}.{n % 100 * 2}.1/32" for n in range(5000)))
     assert 1 < len(found) <= MAX_ROUTES

@@ -74,7 +74,7 @@ def assigned(
     )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @given(
     st.lists(st.builds(assigned, networks_there, services_there, endpoints_there), max_size=5)
 )

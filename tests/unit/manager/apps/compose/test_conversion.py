@@ -43,7 +43,7 @@ def test_port_with_host_ip_is_not_published_on_the_routing_mesh(
     assert {port.address for port in address_ports(spec.labels)} == {address}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @given(st.text("{}a.\\- \n", max_size=12))
 @example("{{" + " " * 100_000)
 def test_braces_in_environment_value_are_not_expanded(value: str) -> None:

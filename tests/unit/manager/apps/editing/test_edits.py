@@ -147,7 +147,7 @@ async def test_saved_file_is_returned_as_written(client: Client, text: str) -> N
     assert "ports" not in (await client.get(f"{WEB}/source?version=previous"))["Text"]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @given(
     strategies.text(strategies.characters(exclude_categories=["Cs"], exclude_characters="\0"))
 )

@@ -50,7 +50,7 @@ async def test_periodic_job_needs_no_device_between_its_runs(shop: AppCluster) -
     assert await runs(shop, app(tape=service(devices=[{"source": "/dev/st0"}], deploy=deploy)))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_service_runs_where_another_creates_its_socket(shop: AppCluster) -> None:
     for directory, name, kind, options in (

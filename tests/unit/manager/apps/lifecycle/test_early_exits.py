@@ -87,7 +87,7 @@ async def test_dependency_that_has_run_for_long_excuses_no_exit(shop):
     assert seconds < 30
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @checked
 async def test_new_service_may_exit_for_as_long_as_its_database_imports(shop):
     exit_until(shop, "web", lambda: shop.running("db"))

@@ -45,8 +45,8 @@ BROKEN = {"environment": {"BROKEN": "1"}}
 
 @pytest.fixture(autouse=True)
 def short_patience(request, monkeypatch):
-    """A command polls while it waits, so only the release tier lets it wait 10 minutes."""
-    if not request.node.get_closest_marker("release"):
+    """A command polls while it waits, so only `slow` tests let it wait 10 minutes."""
+    if not request.node.get_closest_marker("slow"):
         monkeypatch.setattr(verdicts, "PATIENCE", timedelta(seconds=45))
 
 
@@ -116,7 +116,7 @@ async def timed(shop, command):
     return verdict, (shop.manager.clock.now() - began).total_seconds()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @checked
 async def test_first_import_outlasts_the_command_and_the_rollout_goes_on(shop):
     verdict, seconds = await timed(

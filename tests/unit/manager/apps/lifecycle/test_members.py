@@ -232,7 +232,7 @@ async def test_members_start_together_and_are_replaced_one_at_a_time(shop: AppCl
     assert sum(len(up) == 2 for _, up in seen) == 12
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_new_leaders_keep_to_one_member_at_a_time(shop: AppCluster):
     await shop.deploy(checked(5))
@@ -298,7 +298,7 @@ async def test_last_member_of_the_majority_is_not_stopped(shop: AppCluster):
     assert shop.running("kv1") == tasks
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_group_without_a_majority_is_repaired_together(shop: AppCluster):
     await shop.deploy(checked(image="slow"))
@@ -316,7 +316,7 @@ async def test_key_lets_one_deploy_update_all_at_once(shop: AppCluster):
     assert fewest(seen) == 0
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_stopped_members_start_together_with_the_new_version(shop: AppCluster):
     await shop.deploy(checked(image="slow"))
@@ -326,7 +326,7 @@ async def test_stopped_members_start_together_with_the_new_version(shop: AppClus
     assert shop.manager.clock.now() - started < timedelta(seconds=45)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_later_deploy_waits_for_the_member_that_an_earlier_one_replaces(shop: AppCluster):
     await shop.deploy(checked(5, image="slow"))
@@ -390,7 +390,7 @@ async def lose_node_of(shop, name):
     await asyncio.sleep(120)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_version_that_never_ran_is_no_reason_to_stop_all(shop: AppCluster):
     await shop.deploy(checked())

@@ -107,7 +107,7 @@ async def test_changed_job_runs_again_and_restart_makes_it_a_service(
     assert not (await cluster.deploy(project(seed="once"))).changed
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_restart_always_services_do_not_become_jobs(cluster: AppCluster) -> None:
     def always(**images):

@@ -210,7 +210,7 @@ async def test_member_that_starts_unhealthy_fails_the_update(shop: AppCluster):
     assert "shoal app stop" not in shop.notices
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_member_that_turns_unhealthy_while_monitored_fails_the_update(shop: AppCluster):
     monitored = {"deploy": {"update_config": {"monitor": "60s", "failure_action": "rollback"}}}
@@ -232,7 +232,7 @@ async def test_first_deploy_fails_if_no_member_gets_healthy(shop: AppCluster):
     assert stoppable(shop) == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_members_that_lose_their_quorum_in_an_update_still_take_turns(shop: AppCluster):
     await deploy(shop, checked(image="slow"))
@@ -263,7 +263,7 @@ async def test_mistyped_setting_is_no_reason_to_stop_all_members(shop: AppCluste
     assert "shoal app stop" not in shop.notices
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_new_leader_keeps_members_that_lost_their_quorum_in_an_update(shop: AppCluster):
     await deploy(shop, checked(image="slow"))
@@ -279,7 +279,7 @@ async def test_new_leader_keeps_members_that_lost_their_quorum_in_an_update(shop
     assert kept == others
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_unhealthy_members_start_again_without_a_restart_policy(shop: AppCluster):
     await deploy(shop, checked(deploy={"restart_policy": {"condition": "none"}}))

@@ -58,7 +58,7 @@ async def deploy_random_app(seed: int, shop: AppCluster) -> None:
     assert {source: hosts(shop, *users[source]) for source in homes} == homes
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(5, fresh=20)
 def test_services_that_share_data_start_on_one_node(seed: int) -> None:
     simulated(partial(deploy_random_app, seed))()

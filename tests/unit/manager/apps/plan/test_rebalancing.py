@@ -74,7 +74,7 @@ async def test_unchanged_deploy_of_a_spread_app_restarts_nothing(shop: AppCluste
     assert shop.running("web") == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_nothing_moves_while_another_service_rolls_out(shop: AppCluster) -> None:
     await deploy_on_one_node(shop, SHOP)

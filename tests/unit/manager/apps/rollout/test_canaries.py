@@ -199,7 +199,7 @@ _LOGIN = {"traefik.http.middlewares.auth.basicauth.users": "ann:x"}
 _PUBLISHED = [{"target": 9000, "published": "9000"}]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "change", "gets_one"),
     [
@@ -431,7 +431,7 @@ async def test_version_that_was_rolled_back_can_be_deployed_again(cluster: Canar
     assert (canary.phase, canary.is_judged, canary.new.failed) == ("promoted", True, 0)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_canaries
 async def test_hold_survives_the_drain_of_any_node_with_each_side_as_it_was(
     cluster: CanaryCluster,
@@ -473,7 +473,7 @@ async def test_dry_run_of_a_preview_says_that_it_depends_on_the_build(cluster: C
     assert "which services get a preview is known only after the build" in plan.notices
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(("web_needs", "gives_way"), [(GIB // 8, False), (3 * GIB, True)])
 def test_candidate_gives_way_to_a_worker_only_if_that_makes_room(
     web_needs: int, gives_way: bool

@@ -65,7 +65,7 @@ async def report_ports(shop, name, ports):
 
 
 def edit(name, before, after, *, is_main=False):
-    return pytest.param(before, after, id=name, marks=() if is_main else pytest.mark.release)
+    return pytest.param(before, after, id=name, marks=() if is_main else pytest.mark.slow)
 
 
 @pytest.mark.parametrize(

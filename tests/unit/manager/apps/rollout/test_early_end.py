@@ -59,7 +59,7 @@ async def test_crash_after_the_deploy_rolls_back_and_fails_the_version(cluster: 
     assert shop.images()["web"] == "new"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("seconds", "others", "config"),
     [
@@ -84,7 +84,7 @@ def test_version_that_fails_only_as_the_service_fails_the_deploy(seconds, others
     with_canaries(test)()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("skip", [False, True])
 def test_next_deploy_finds_a_version_that_has_worked(skip: bool):
     async def test(cluster: CanaryCluster):

@@ -125,7 +125,7 @@ def with_backends(image: str, **more):
     ) | {"volumes": {"data": {}}}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_canaries
 async def test_hold_names_what_goes_live_before_it_changes_anything(cluster: CanaryCluster):
     shop = cluster.shop
@@ -152,7 +152,7 @@ async def test_dry_run_names_a_dependency_that_is_not_built_yet(cluster: CanaryC
     assert risk.startswith("service api: ")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_canaries
 async def test_abort_restores_dependencies_without_data(cluster: CanaryCluster):
     shop = cluster.shop
@@ -183,7 +183,7 @@ async def test_abort_fails_if_a_dependency_cannot_be_restored(cluster: CanaryClu
     assert {failure.service for failure in verdict.failures} == {"api", "web"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_canaries
 async def test_abort_keeps_the_scale_of_a_restored_dependency(cluster: CanaryCluster):
     shop = cluster.shop

@@ -80,7 +80,7 @@ async def assert_rollback_completes(shop, replicas=3):
     assert shop.service("web").update is None
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ORDERS)
 @pytest.mark.parametrize("fault", [FULL, NO_RUNTIME, OFFLINE], ids=lambda fault: fault.err)
 def test_update_avoids_nodes_that_cannot_start_tasks(fault, order):
@@ -159,7 +159,7 @@ async def test_release_that_starts_nowhere_fails_at_once(shop):
     assert shop.running("web") == before
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ORDERS)
 @pytest.mark.parametrize("fault", [FULL, CRASH, HUNG], ids=["full", "crash", "hung"])
 def test_rollback_backs_off_and_completes_after_the_fault(fault, order):
@@ -185,7 +185,7 @@ async def test_rollback_outlasts_the_restart_policy_if_no_task_ran(shop):
     await assert_rollback_completes(shop)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ORDERS)
 @pytest.mark.parametrize("command", ["rollback", "deploy"])
 def test_repeated_rollback_stops_no_task_and_still_completes(command, order):

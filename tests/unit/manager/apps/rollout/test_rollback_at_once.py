@@ -149,7 +149,7 @@ def test_next_leader_judges_an_exit_by_its_own_time(lasts: int, kept: str):
     simulated(test)()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_slow_clock_of_a_node_does_not_turn_a_late_exit_into_an_early_one(
     shop: AppCluster,
@@ -165,7 +165,7 @@ async def test_slow_clock_of_a_node_does_not_turn_a_late_exit_into_an_early_one(
     assert (await deploy).succeeded
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [STARTING, STANDBY])
 @pytest.mark.parametrize("is_down", [False, True])
 def test_rollback_goes_on_when_a_node_is_drained_or_down(seconds: float, is_down: bool):

@@ -190,7 +190,7 @@ def transcript_of(scenario):
 
 
 def slow(scenario, succeeds):
-    return pytest.param(scenario, succeeds, marks=pytest.mark.release)
+    return pytest.param(scenario, succeeds, marks=pytest.mark.slow)
 
 
 @pytest.mark.parametrize(
@@ -360,7 +360,7 @@ async def test_waiting_and_held_rollouts_take_no_steps(cluster):
     assert (steps, len(shop.memory.all_keyed(RolloutTimers))) == ([], 2)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_records_of_a_large_app_are_written_once_a_second_at_most(shop):
     await shop.deploy(project(**{f"s{number}": "web:1" for number in range(200)}))

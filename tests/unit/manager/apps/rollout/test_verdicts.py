@@ -155,7 +155,7 @@ async def test_deploy_survives_short_store_outage_and_resumes_after_long(
     assert shop.versions() == {1: "deployed", 2: "deployed"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_hanging_post_start_hook_is_reported(shop: AppCluster) -> None:
     web = {"image": "hung", "post_start": [{"command": ["serve"]}]}
@@ -195,7 +195,7 @@ async def test_node_too_old_for_option_is_reported(shop: AppCluster) -> None:
     assert "too old for shoal.run.publish: upgrade it" in failure.message
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_old_task_stops_with_its_own_grace_period(shop: AppCluster) -> None:
     old = {"image": "lingering", "stop_grace_period": "10m"}

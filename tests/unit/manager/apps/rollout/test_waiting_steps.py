@@ -65,7 +65,7 @@ def planned_phase(shop):
     return step(shop.memory, *loaded, now, {}).states.services["shop_web"].phase
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("then", [nothing, scale, restart])
 @pytest.mark.parametrize("command", ["rollback", "update"])
 def test_waiting_deploy_keeps_a_clients_return_to_an_earlier_spec(command, then):

@@ -67,7 +67,7 @@ _PARTS = st.sampled_from(
 _PATHS = st.lists(_PARTS, max_size=3).map(lambda parts: project_path("/".join([".", *parts])))
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @given(st.lists(_PATHS, min_size=1, max_size=5), st.lists(_PATHS, max_size=5))
 def test_changed_project_keeps_each_path_on_its_volume(old: list[str], new: list[str]) -> None:
     before = layout(*old)

@@ -42,7 +42,7 @@ def two_services(owner: str, image: str = "lingering") -> dict:
     return project(**services) | {"volumes": {"data": {}}}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_service_gets_a_volume_after_its_last_user_has_stopped(shop: AppCluster) -> None:
     await shop.deploy(two_services("b"))
@@ -62,7 +62,7 @@ async def test_service_gets_no_volume_whose_last_user_is_rolled_back(shop: AppCl
     assert not shop.service("a").spec.task_template.container_spec.mounts
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_swap_ends_while_an_earlier_deploy_rolls_both_back(shop: AppCluster) -> None:
     def both(image: str, **volumes: str) -> dict:

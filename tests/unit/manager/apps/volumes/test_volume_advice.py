@@ -134,7 +134,7 @@ async def test_deploy_waits_while_the_copies_of_a_volume_are_created(shop: AppCl
     assert [f.message for f in (await deploy_replicated(shop, 200)).failures] == []
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_deploy_fails_if_the_copies_are_never_created(shop: AppCluster) -> None:
     (failure,) = (await deploy_replicated(shop, None)).failures

@@ -76,7 +76,7 @@ async def test_external_volume_is_named_as_such(shop: AppCluster) -> None:
     assert lines(shop) == {"other_data": ("Exists", "on m2")}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("number", range(6))
 def test_deploy_takes_the_nodes_of_the_dry_run(number: int) -> None:
     choose = random.Random(number)

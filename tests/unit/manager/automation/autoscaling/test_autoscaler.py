@@ -144,7 +144,7 @@ async def test_deploy_keeps_the_number_although_new_tasks_are_busy_starting(clus
         assert (replicas(cluster), status(cluster).events) == (3, before)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_nothing_scales_down_during_an_update(cluster):
     slowly = {"update_config": {"delay": "200s", "order": "start-first"}}
@@ -154,7 +154,7 @@ async def test_nothing_scales_down_during_an_update(cluster):
         assert status(cluster).replicas == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_canaries
 async def test_service_grows_during_a_hold_and_keeps_the_number_under_a_new_leader(canaries):
     cluster, routed = canaries.shop, {"x-shoal-domain": "shop.test:80"}

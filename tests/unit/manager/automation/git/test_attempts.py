@@ -79,7 +79,7 @@ async def test_flood_of_webhooks_is_limited_and_sees_the_last_push(cluster: GitC
     assert len(cluster.git.jobs) < 20
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("image", ["v2", "crash"])
 @pytest.mark.parametrize(
     "seconds", [0, 0.1, 0.21, 0.23, 0.3, 3, 5.43, 5.45, 5.6, 6, 7, 9, 12, 15]
@@ -224,7 +224,7 @@ async def test_risk_that_an_older_leader_stored_is_confirmed_by_text(cluster: Gi
     assert (await cluster.result()).state == "deployed"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [None, 2, 5.19, 5.2, 5.21, 8])
 def test_stopped_app_gets_the_commit_after_its_start(seconds: float | None) -> None:
     async def test(cluster: GitCluster) -> None:
@@ -266,7 +266,7 @@ def test_removed_app_returns_only_by_sync(seconds: float | None) -> None:
     with_git(test)()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_git
 async def test_push_waits_for_a_held_canary_and_a_restore(cluster: GitCluster) -> None:
     await cluster.manager.operations.ingress.turn_on(IngressSpec())

@@ -18,7 +18,7 @@ from tests.unit.manager.automation.git.git_cluster import (
 )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_git
 async def test_failed_commit_is_one_problem_and_waits_for_sync(cluster: GitCluster) -> None:
     await deployed(cluster, Refresh="@hourly")
@@ -68,7 +68,7 @@ async def test_failed_polls_are_a_problem_after_ten_minutes(cluster: GitCluster)
     assert not await cluster.problems()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_git
 async def test_failing_polls_slow_down_but_never_stop(cluster: GitCluster) -> None:
     await deployed(cluster)

@@ -210,7 +210,7 @@ async def test_branches_without_times_get_review_apps(cluster: GitCluster) -> No
     assert lasting(cluster) == {"a"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_git
 async def test_pattern_changes_with_the_most_review_apps(cluster: GitCluster) -> None:
     cluster.git.build_seconds, cluster.git.build_failure = 0, Failed(message="no")

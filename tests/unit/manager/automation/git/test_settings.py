@@ -178,7 +178,7 @@ async def test_polls_ask_for_the_default_branch_only_until_it_is_known(cluster) 
     assert [poll.with_default for poll in polls[-3:]] == [False, False, True]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_git
 async def test_source_at_azure_gets_an_rsa_key_and_keeps_it(cluster: GitCluster) -> None:
     await cluster.add()

@@ -120,7 +120,7 @@ async def test_failed_backup_of_present_data_restarts_the_services_unchanged(app
     assert apps.cluster.running("db")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("pause", [5, 60])
 @pytest.mark.parametrize("step", ["Reading", "Backing up", "Replacing", "Starting"])
 def test_new_leader_finishes_the_restore_and_keeps_the_way_back(step: str, pause: int) -> None:

@@ -59,7 +59,7 @@ async def test_deploy_fails_with_the_error_of_the_restore_that_it_waits_for(apps
     assert problem.reason.startswith("Input/output error. Restored: shop_files. Not changed")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @on_new_cluster
 async def test_service_without_data_waits_for_days_and_leaders_until_a_retry(apps) -> None:
     await fail_to_load(apps)
@@ -113,7 +113,7 @@ async def test_files_that_were_never_restored_keep_their_service_off_every_node(
     assert apps.content("shop_files") == "photos"
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @on_new_cluster
 async def test_deploy_during_a_restore_of_files_starts_with_them(apps) -> None:
     apps.disks.seconds = 5 * MINUTE

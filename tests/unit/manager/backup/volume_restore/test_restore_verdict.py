@@ -140,7 +140,7 @@ async def test_restore_waits_for_a_slow_start(apps) -> None:
     assert (restore.error, restore.steps[-1]) == ("", awaited)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @simulated
 async def test_restore_ends_if_a_service_never_gets_ready(apps) -> None:
     await backed_up(apps)

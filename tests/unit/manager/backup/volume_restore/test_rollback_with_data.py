@@ -458,7 +458,7 @@ async def test_rollback_ends_held_canary_that_has_migrated(shop):
         canaries.resign()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @with_shop
 async def test_version_and_its_images_are_kept_as_long_as_its_backup(shop):
     await shop.update()

@@ -131,7 +131,7 @@ async def test_flapping_node_causes_one_change(cluster: DnsCluster) -> None:
     assert [edit.new for edit in changes(cluster)] == [(ip(1), ip(2))]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_failed_checks_remove_at_most_half_and_only_after_five_minutes() -> None:
     async with dns_cluster(4) as cluster:
         cluster.overloaded = ips(1, 2, 3, 4)
@@ -364,7 +364,7 @@ class Campaign:
         await asyncio.sleep(240)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.seeds(3, full=200, fresh=50)
 async def test_faults_change_no_foreign_record_and_leave_no_name_empty(seed: int) -> None:
     nodes = 1 + (seed + 2) % 5

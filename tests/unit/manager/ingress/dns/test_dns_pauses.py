@@ -28,7 +28,7 @@ async def test_conflict_is_checked_every_ten_minutes_and_delays_no_failover() ->
         assert await cluster.after(2) == ips(1, 2)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_pauses_lengthen_until_a_failover_needs_the_provider() -> None:
     async with dns_cluster() as cluster:
         cluster.zone.error = "status 502"
@@ -62,7 +62,7 @@ async def test_retry_after_holds_back_a_failover_but_not_an_admin(is_reconnected
         assert ips(1, 2) <= await cluster.after(6) <= ips(1, 2, 30)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_names_that_desec_refuses_leave_writes_for_a_failover() -> None:
     def refuse(edit: Edit) -> None:
         if any("name=no" in entry for entry in edit.added):

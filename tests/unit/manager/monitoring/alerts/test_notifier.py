@@ -155,7 +155,7 @@ async def alerting() -> AsyncIterator[Lab]:
             task.cancel()
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_alert_keeps_its_id_across_leader_changes() -> None:
     async with alerting() as lab:
         await lab.configuration.change_settings(SettingsSpec(repeat="5m"))

@@ -220,7 +220,7 @@ def _drafted(view: Tables) -> dict[str, dict[int, int]]:
     return {key: dict(draft.network_use(NetworkID(key)).taken) for key in "ab"}
 
 
-@pytest.mark.release
+@pytest.mark.slow
 def test_allocation_handles_five_thousand_tasks_on_one_network() -> None:
     count = 5000
     web = service("web", "a")

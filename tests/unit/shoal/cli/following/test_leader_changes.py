@@ -139,8 +139,8 @@ def elections(row: Row, requests: list[Seen], fault: Fault) -> Iterator[tuple[in
     "fault",
     [
         Fault.DROPPED,  # the other two follow it
-        pytest.param(Fault.REFUSED, marks=pytest.mark.release),
-        pytest.param(Fault.NO_LEADER, marks=pytest.mark.release),
+        pytest.param(Fault.REFUSED, marks=pytest.mark.slow),
+        pytest.param(Fault.NO_LEADER, marks=pytest.mark.slow),
     ],
 )
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.command)
@@ -168,7 +168,7 @@ def last_poll(calm: ScriptedManager, row: Row) -> int:
     return max(n for n, seen in enumerate(calm.carried_out) if seen.route in polled)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", [Fault.REFUSED, Fault.HUNG])
 @pytest.mark.parametrize("row", ROWS, ids=lambda row: row.command)
 def test_command_gives_up_if_the_cluster_never_returns(row: Row, fault: Fault, shoal) -> None:

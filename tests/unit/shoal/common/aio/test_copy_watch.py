@@ -127,7 +127,7 @@ async def test_status_lines_are_no_progress():
         await _run_below_a_shell(PRINTS)
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_processor_time_of_a_thread_is_progress():
     def compute():
         until = time.monotonic() + 1.5

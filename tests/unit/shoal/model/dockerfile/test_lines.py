@@ -91,7 +91,7 @@ def test_instructions_record_first_and_last_line() -> None:
     ]
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(60)
 def test_flag_parsing_scales_to_many_flags() -> None:
     """The time is linear in their number, not quadratic."""

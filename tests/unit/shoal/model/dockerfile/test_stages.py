@@ -46,7 +46,7 @@ def test_invalid_dockerfile_is_rejected(text: str, reason: str) -> None:
         parse_dockerfile(text, "D")
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @pytest.mark.timeout(60)
 def test_parsing_scales_to_many_instructions() -> None:
     """The time is linear in their number, not quadratic."""

@@ -86,7 +86,7 @@ _references = st.builds(
 )
 
 
-@pytest.mark.release
+@pytest.mark.slow
 @given(_references)
 def test_full_and_familiar_forms_round_trip(reference: Reference) -> None:
     assert parse_reference(reference.full) == reference

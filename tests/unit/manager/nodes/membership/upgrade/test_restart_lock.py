@@ -69,7 +69,7 @@ async def test_simultaneous_restarts_are_serialized(count: int, seconds: float) 
     assert (managers.most_down, managers.down) == (1, set())
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_with_one_of_three_down_only_that_one_restarts() -> None:
     managers = await Managers().start(1, 2, 3)
     managers.down.add("3")
