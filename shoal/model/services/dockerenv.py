@@ -21,7 +21,7 @@ from shoal.model.objects import KeyedObject
 DOCKERENV_LABEL = "shoal.dockerenv"
 """Container label (`true`): Whether the container has
 [`/.dockerenv`](docs/reference/volumes.md#dockerenv-and-older-data) and `/etc/mtab`. By default
-it has them, unless its service or data is from before Shoal 0.6.
+it has them, unless its service or data was created without them.
 """
 USERS_KEY = "io.shoal.dockerenv-users"
 """The key under which `Users` travel with a volume's labels, in a move or a backup."""
