@@ -27,7 +27,7 @@ class Provider(StrEnum):
 
 
 class NameState(StrEnum):
-    """The state of a name's records; docs/reference/ingress.md explains each value."""
+    """The state of a name's records; docs/reference/dns-and-floating-ip.md has each value."""
 
     PUBLISHED = "published"
     PENDING = "pending"

@@ -141,7 +141,7 @@ class CertificateDelivery(Struct, frozen=True, kw_only=True):
 
 
 class CertificateState(StrEnum):
-    """The state of a name's certificate; docs/reference/ingress.md explains each value."""
+    """The state of a name's certificate; docs/reference/certificates.md has each value."""
 
     READY = "ready"
     PENDING = "pending"
