@@ -6,7 +6,7 @@ from typing import NamedTuple
 from manager.state.view import View
 from shoal.model.apps.change_order import RolloutOrder, StepOrder
 from shoal.model.apps.versions import app_of
-from shoal.model.defaults import mounts_in, update_rule
+from shoal.model.defaults import update_rule, written_mounts
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
@@ -43,8 +43,7 @@ def order_of(view: View, name: str) -> StepOrder:
 
 def is_stateless(spec: ServiceSpec) -> bool:
     """Whether the spec is start-first, and its tasks write to no volume or host path."""
-    writes = any(mount.source and not mount.read_only for mount in mounts_in(spec))
-    return update_rule(spec).order is UpdateOrder.START_FIRST and not writes
+    return update_rule(spec).order is UpdateOrder.START_FIRST and not written_mounts(spec)
 
 
 def replaces_stateless(view: View, service: Service, slot: int, node: str) -> bool:

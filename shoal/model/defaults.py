@@ -72,6 +72,14 @@ def mounts_in(spec: ServiceSpec) -> tuple[Mount, ...]:
     return container.mounts if container is not None else ()
 
 
+def written_mounts(spec: ServiceSpec) -> list[Mount]:
+    """Return the named volumes and host paths that a service's tasks can write to.
+
+    An anonymous volume and a tmpfs have no source, so no other task has them.
+    """
+    return [mount for mount in mounts_in(spec) if mount.source and not mount.read_only]
+
+
 def has_health_check(spec: ServiceSpec) -> bool:
     """Whether a service has a health check of its own. Its image may have one too."""
     container = spec.task_template.container_spec

@@ -43,7 +43,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.spec_journal import Writer
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
-from shoal.model.defaults import WAKE_SECONDS, is_job, mounts_in, restart_rule
+from shoal.model.defaults import WAKE_SECONDS, is_job, mounts_in, restart_rule, written_mounts
 from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
 from shoal.model.formats.wording import first_names
 from shoal.model.rollouts import UNWRITTEN, Phase, StepTimers, Trouble
@@ -343,7 +343,7 @@ class ServiceDecider:
         if spec.name not in self._at.states.timers.broken or not is_job(job):
             return False
         may_retry = restart_rule(spec).condition is not RestartCondition.NONE
-        written = {mount.source for mount in mounts_in(job) if not mount.read_only} - {""}
+        written = {mount.source for mount in written_mounts(job)}
         shares_files = any(
             mount.source in written or (written and mount.type == "bind")
             for mount in mounts_in(spec)

@@ -27,6 +27,7 @@ from shoal.model.defaults import (
     restart_rule,
     spelled_out,
     update_rule,
+    written_mounts,
 )
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Service
@@ -257,11 +258,9 @@ def as_one_off(spec: ServiceSpec) -> ServiceSpec:
 def can_overlap(spec: ServiceSpec) -> bool:
     """Whether an old and a new task can run at once: they share no files, ports or devices."""
     template = spec.task_template
-    mounts = template.container_spec.mounts if template.container_spec is not None else ()
     reserved = template.resources.reservations if template.resources is not None else None
-    writes = any(mount.source and not mount.read_only for mount in mounts)
     return not (
-        (writes and not is_on(spec.labels, OVERLAP))
+        (written_mounts(spec) and not is_on(spec.labels, OVERLAP))
         or any(port.published_port for port in host_ports(spec))
         or "device" in run_options(spec.labels)
         or is_on_host_network(template)

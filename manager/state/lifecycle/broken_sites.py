@@ -12,11 +12,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 def is_broken_site(view: View, spec: ServiceSpec) -> bool:
-    app = app_of(spec.labels)
-    timers, rollout = view.keyed(RolloutTimers, app), view.keyed(AppRollout, app)
-    if timers is None or rollout is None:
-        return False
-    return timers.rollout == rollout.uid and spec.name in timers.broken
+    return _rollback_of(view, spec) is not None
 
 
 def bypasses_broken_tasks(view: View, spec: ServiceSpec) -> bool:
@@ -25,9 +21,17 @@ def bypasses_broken_tasks(view: View, spec: ServiceSpec) -> bool:
     Its other pages may work, and need all replicas. So the others must follow at once, or the
     URL must be one that a release is known to have broken.
     """
-    app = app_of(spec.labels)
-    timers, rollout = view.keyed(RolloutTimers, app), view.keyed(AppRollout, app)
-    if timers is None or rollout is None or not is_broken_site(view, spec):
+    if (found := _rollback_of(view, spec)) is None:
         return False
+    rollout, timers = found
     has_worked = not set(urls_of(spec)).isdisjoint(rollout.owed_urls.working)
     return has_worked or spec.name in timers.at_once
+
+
+def _rollback_of(view: View, spec: ServiceSpec) -> tuple[AppRollout, RolloutTimers] | None:
+    """Return the records of the app's rollback, if it has found the service broken."""
+    app = app_of(spec.labels)
+    timers, rollout = view.keyed(RolloutTimers, app), view.keyed(AppRollout, app)
+    if timers is None or rollout is None or timers.rollout != rollout.uid:
+        return None
+    return (rollout, timers) if spec.name in timers.broken else None

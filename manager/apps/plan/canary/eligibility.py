@@ -12,8 +12,15 @@ from manager.state.sidecars import will_share_namespaces
 from manager.state.view import View, adopted_volumes, is_stopped
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.settings import PREFIX as RELEASE_LABELS
-from shoal.model.container import Mount
-from shoal.model.defaults import Mode, endpoint_of, mode_of, mounts_in, replicas_of, update_rule
+from shoal.model.defaults import (
+    Mode,
+    endpoint_of,
+    mode_of,
+    mounts_in,
+    replicas_of,
+    update_rule,
+    written_mounts,
+)
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import OVERLAP, is_on
@@ -39,7 +46,7 @@ def why_not_suited(view: View, spec: ServiceSpec, before: Service) -> str:
         return "the ingress serves no domain of it"
     if mode_of(spec) is not Mode.REPLICATED or replicas_of(spec) == 0:
         return "it has no replicas"
-    if _written_mounts(spec) and not is_on(spec.labels, OVERLAP):
+    if written_mounts(spec) and not is_on(spec.labels, OVERLAP):
         return "it has a writable volume, and no x-shoal-overlap"
     if adopted_volumes(view, before) is not None:
         return "it has an anonymous volume, which a second task would not get"
@@ -79,7 +86,7 @@ def obstacle(view: View, spec: ServiceSpec, service: Service, version: AppVersio
         return "it shares namespaces with another service"
     if any("{{" in mount.source for mount in mounts_in(spec)):
         return "the name of one of its volumes depends on the task"
-    if any(mount not in _written_mounts(service.spec) for mount in _written_mounts(spec)):
+    if any(mount not in written_mounts(service.spec) for mount in written_mounts(spec)):
         # The old version would not find what visitors have stored through the candidate.
         return "its writable volumes change too"
     if not _keeps_routes(service.spec, spec):
@@ -90,10 +97,6 @@ def obstacle(view: View, spec: ServiceSpec, service: Service, version: AppVersio
     if is_stopped(view, service) or not (serves or is_asleep(view, service)):
         return "no task of the old version is running"
     return ""
-
-
-def _written_mounts(spec: ServiceSpec) -> list[Mount]:
-    return [mount for mount in mounts_in(spec) if mount.source and not mount.read_only]
 
 
 def _keeps_routes(before: ServiceSpec, after: ServiceSpec) -> bool:

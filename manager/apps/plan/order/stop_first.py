@@ -19,9 +19,9 @@ from shoal.model.defaults import (
     host_ports,
     is_on_host_network,
     mode_of,
-    mounts_in,
     replicas_of,
     update_rule,
+    written_mounts,
 )
 from shoal.model.run_options import run_options
 from shoal.model.services.endpoint_options import has_fixed_address
@@ -113,9 +113,7 @@ def _has_node_ports(spec: ServiceSpec) -> bool:
 
 def _why_stop_first(view: View, step: ServiceStep, *, is_in_place: bool) -> str:
     spec = step.spec
-    written = [
-        mount.source for mount in mounts_in(spec) if mount.source and not mount.read_only
-    ]
+    written = [mount.source for mount in written_mounts(spec)]
     placement = spec.task_template.placement
     if _has_node_ports(spec):
         return "two tasks cannot share a port of their node"

@@ -35,7 +35,7 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import SHOAL
 from shoal.model.api.routes.shoal_routes import MOUNTED_DATABASES
 from shoal.model.canary.records import CanaryPhase
-from shoal.model.defaults import image_content, mounts_in, update_rule
+from shoal.model.defaults import image_content, update_rule, written_mounts
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, OwedUrls, Phase, StepState, Trouble
@@ -138,8 +138,7 @@ async def _may_have_database(
     view: View, queries: NodeQueries, service: Service, tasks: Sequence[Task]
 ) -> bool:
     """Whether a task's node finds a database in its volumes, such as SQLite, or cannot tell."""
-    writes = any(mount.source and not mount.read_only for mount in mounts_in(service.spec))
-    if not writes and adopted_volumes(view, service) is None:
+    if not written_mounts(service.spec) and adopted_volumes(view, service) is None:
         return False
 
     async def databases_of(task: Task) -> list[str] | None:

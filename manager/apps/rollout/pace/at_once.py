@@ -4,7 +4,7 @@
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Collection, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -24,14 +24,12 @@ from shoal.model.apps.members.groups import certain_members
 from shoal.model.defaults import (
     default_update_config,
     is_job,
-    mounts_in,
     replicas_of,
     update_rule,
 )
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID, NodeID
 from shoal.model.objects import Service, Task
-from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, UpdateOrder
 
@@ -76,26 +74,20 @@ def replaced_at_once(
     return {name for name, tasks in unordered.items() if room.take(tasks)}
 
 
-def surge_candidates(
-    view: View,
-    sources: Callable[[], SourceHistory],
-    steps: Collection[ServiceStep],
-    now: datetime,
-    ids: IdSource,
-) -> frozenset[str]:
-    """Return the services of a deploy that may `surge`. Added tasks may need the same room."""
+def surge_candidates(view: View, steps: Collection[ServiceStep]) -> set[str]:
+    """Return the services of a deploy that may `surge`, if `replaced_at_once` has them too.
+
+    Added tasks may need the same room, so a deploy that adds any has no candidates.
+    """
     if any(map(_adds_tasks, steps)):
-        return frozenset()
-    wanted = {
+        return set()
+    return {
         step.spec.name
         for step in steps
         if step.action is Action.UPDATE and step.before and step.replaces_tasks
         if step.spec.task_template.placement == step.before.spec.task_template.placement
         if sum(task.wanted for task in view.tasks_of_service(step.before.id)) > 1
     }
-    if not wanted:
-        return frozenset()
-    return frozenset(wanted & replaced_at_once(view, sources(), steps, now, ids, spare=1))
 
 
 def _adds_tasks(step: ServiceStep) -> bool:
@@ -116,14 +108,9 @@ def _needs_order(view: View, service: Service, earlier: ServiceSpec) -> bool:
         (spec.update_config, spec.rollback_config) == default
         and can_overlap(spec)
         and update_rule(spec).order is UpdateOrder.START_FIRST  # not with a local volume
-        and (is_on(spec.labels, OVERLAP) or not _writes_to_mount(spec))
         and not (is_job(spec) or shares_namespaces(view, spec))
         for spec in (service.spec, earlier)
     )
-
-
-def _writes_to_mount(spec: ServiceSpec) -> bool:
-    return any(mount.source and not mount.read_only for mount in mounts_in(spec))
 
 
 class _Room:

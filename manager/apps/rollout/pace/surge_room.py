@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.history.history_store import read_history
 from manager.apps.history.source_history import SourceHistory
-from manager.apps.rollout.pace.at_once import surge_candidates
+from manager.apps.rollout.pace.at_once import replaced_at_once, surge_candidates
 from manager.apps.rollout.states import Rollout, States
 from manager.operations.operations import Operations
 from shoal.common.aio.concurrent import run_all
@@ -42,13 +42,11 @@ class SurgeRoom:
             return
         if stored.canary.holds:  # by its promotion, the figures would be outdated
             return
-        names = surge_candidates(
-            view,
-            lambda: SourceHistory(view, operations.sealer, read_history(view, stored.app)),
-            rollout.steps.values(),
-            operations.clock.now(),
-            operations.ids,
-        )
+        steps = rollout.steps.values()
+        if names := surge_candidates(view, steps):
+            sources = SourceHistory(view, operations.sealer, read_history(view, stored.app))
+            now = operations.clock.now()
+            names &= replaced_at_once(view, sources, steps, now, operations.ids, spare=1)
         for service in filter(None, map(view.service_named, names)):
             tasks = (task for task in view.tasks_of_service(service.id) if task.wanted)
             self._nodes_of[service.spec.name] = {task.node_id for task in tasks if task.node_id}
