@@ -186,7 +186,18 @@ async def test_store_that_wakes_and_grows_in_the_last_read_is_doubted(app: App) 
     for name in ("log", "static/photo"):
         await app.read(lambda name=name: app.append(name))
     read = await app.read(wake)
-    assert ("store/data" in read.doubt, read.may_repeat, read.is_torn) == (True, False, False)
+    assert ("store/data" in read.doubt, read.may_repeat, read.is_torn) == (True, False, True)
+
+
+@pytest.mark.parametrize("is_kept_open", [True, False], ids=["store", "session"])
+@pytest.mark.usefixtures("nothing_is_recent")
+async def test_one_rewrite_in_the_last_read_tears_only_an_open_file(app, is_kept_open) -> None:
+    for name in ("log", "static/photo"):
+        await app.read(lambda name=name: app.append(name))
+    with (app.volume / "store/data").open("r+" if is_kept_open else "r"):
+        read = await app.read(app.commit)
+    assert ("store/data" in read.doubt, read.may_repeat) == (True, False)
+    assert read.is_torn is is_kept_open
 
 
 async def test_leveldb_is_saved_with_the_tables_that_its_manifest_names(app: App) -> None:

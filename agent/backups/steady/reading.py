@@ -52,6 +52,9 @@ class SteadyRead:
         obstacle: why the files that are being rewritten were not copied.
         doubt: after the read, why its result may be torn.
         may_repeat: with a doubt, whether another read is likely to do better.
+        is_torn: the last read has a doubt, and either no copy was possible, or the file is a
+            store's: it is kept open for writing, or is still being rewritten. A file that was
+            rewritten once and closed, such as a visitor's session, only gives the doubt.
     """
 
     def __init__(
@@ -80,11 +83,7 @@ class SteadyRead:
         self.obstacle = ""
         self.doubt = ""
         self.may_repeat = False
-
-    @property
-    def is_torn(self) -> bool:
-        """After the read, whether files were rewritten during it and could not be copied."""
-        return bool(self.doubt) and self._is_hopeless
+        self.is_torn = False
 
     async def survey(self, writers: Writers, visit: Visit = lambda *_: None) -> None:
         """Visit every file. A caller that needs them too does this early, and saves a walk."""
@@ -104,7 +103,7 @@ class SteadyRead:
             if self._rewritten:
                 await self._copy_rewritten(stack, changing, writers)
             yield
-            await self._judge()
+            await self._judge(writers.open_files)
 
     async def _observe(self) -> set[str]:
         """Note the files that are being rewritten; return all that are changing."""
@@ -166,7 +165,7 @@ class SteadyRead:
             self._copy, self.instant = copy, target
             stack.push_async_exit(attempt.pop_all())
 
-    async def _judge(self) -> None:
+    async def _judge(self, open_files: OpenFiles) -> None:
         copy, reads = self._copy, self._earlier.reads % MAX_READS + 1
         was_read = copy.shows_original if copy is not None else lambda _: True
         changes = await in_watched_thread(self._watch.among_all, self._since_ns, was_read)
@@ -180,6 +179,10 @@ class SteadyRead:
             return
         self.doubt = self._describe(spoilers)
         self.may_repeat = not is_last
+        active = self._watch.active
+        kept_open = {path for path in active if active[path].st_ino in open_files.written}
+        has_store = not spoilers.isdisjoint({*kept_open, *late, *self._being_rewritten})
+        self.is_torn = self._is_hopeless or (is_last and has_store)
         learned = frozenset((*self._rewritten, *changes.rewritten, *late)[:_MAX_LEARNED])
         reads = reads if self.may_repeat else MAX_READS
         since_ns = self._earlier.since_ns if self.may_repeat else time.time_ns()
