@@ -19,10 +19,11 @@ from shoal.model.api.volume_backups import UncoveredData, is_same_volume
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import object_name
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.container import Mount
 from shoal.model.defaults import is_global, is_periodic, replicas_of
 from shoal.model.ids import NodeID
-from shoal.model.objects import Service
+from shoal.model.objects import Node, Service
 from shoal.model.services.task_context import context_of
 from shoal.model.services.template import expand
 from shoal.model.shoal_labels import backup_exclusions
@@ -67,7 +68,7 @@ class AppVolume(Struct, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        return f"{self.app}/{self.name}/{self.copy}"
+        return _key(self.app, self.name, self.copy)
 
     @property
     def can_move(self) -> bool:
@@ -85,6 +86,10 @@ class _Use(NamedTuple):
     node_id: NodeID
     hostname: str
     is_excluded: bool
+
+
+def _key(app: str, name: str, copy: str) -> str:
+    return f"{app}/{name}/{copy}"
 
 
 def deployed_apps(view: View) -> list[str]:
@@ -187,15 +192,30 @@ def _unclaimed_places(view: View, service: Service, claimed: set[str]) -> Iterat
         volume = mount.source
         if volume in claimed or volume not in local_volumes(spec, shared_plugins(view)):
             continue
-        homes = {c.node_id for c in view.all_keyed(VolumeClaim) if c.volume == volume}
-        if (primary := primary_of(view, volume)) is not None:
-            homes = {primary}
-        outdated = outdated_copies(view)
-        for node in sorted(view.nodes(), key=is_lost):
-            is_current = (node.id, volume) not in outdated and (node.id in homes or not homes)
-            if is_current and volume in report_of(view, node.id).local:
-                yield 1, mount, volume, node.id, node.name
-                break
+        for index, node in enumerate(_unclaimed_copies(view, app_of(spec.labels), volume)):
+            yield 0 if index else 1, mount, volume, node.id, node.name
+
+
+def _unclaimed_copies(view: View, app: str, volume: str) -> list[Node]:
+    """Return the node of a volume's first copy, and then the ready nodes with further ones.
+
+    The first copy stays the one that its backups came from, or another would displace them.
+    """
+    homes = {c.node_id for c in view.all_keyed(VolumeClaim) if c.volume == volume}
+    if (primary := primary_of(view, volume)) is not None:
+        homes = {primary}
+    outdated = outdated_copies(view)
+    nodes = [
+        node
+        for node in view.nodes()
+        if (node.id, volume) not in outdated and (node.id in homes or not homes)
+        if volume in report_of(view, node.id).local
+    ]
+    record = view.keyed(VolumeBackupRecord, _key(app, volume, FIRST_COPY))
+    origin = record.origin.node_id if record and record.origin else None
+    nodes.sort(key=lambda node: (node.id != origin, is_lost(node)))
+    # After a restore on another node, the copy on the lost one must not block backups.
+    return nodes[:1] + [node for node in nodes[1:] if not (homes or is_lost(node))]
 
 
 def anonymous_name(service: str, path: str) -> str:

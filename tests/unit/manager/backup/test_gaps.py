@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.volumes.bind_mounts import with_mounts
-from manager.backup.volumes.coverage import uncovered_data
+from manager.backup.volumes.coverage import uncovered_data, volumes_of_app
 from manager.backup.volumes.status import backup_status
 from manager.store.memory import Memory
 from shoal.cli.backup import command
@@ -109,3 +109,21 @@ async def test_volume_that_only_a_one_off_task_has_written_is_backed_up(apps) ->
     await apps.back_up()
     assert apps.states() == {"shop_export": "ok", "shop_import": "ok"}
     assert apps.storage.repositories["shop_export"].contents == ["rows"]
+
+
+@simulated
+async def test_each_copy_that_one_off_tasks_have_written_is_backed_up(apps) -> None:
+    project = app_with("import")
+    project["services"]["import"]["deploy"] = {"replicas": 0}
+    await apps.deploy(project)
+    await apps.schedule()
+    await apps.disks.put(NODES["w1"], "shop_import", "January")
+    await apps.back_up()
+    for node, rows in (("m1", "February"), ("m2", "March")):
+        await apps.disks.put(NODES[node], "shop_import", rows)
+    await apps.back_up()
+    saved = apps.storage.repositories["shop_import"].contents
+    assert set(saved) == {"January", "February", "March"}
+    assert gaps(apps) == ""
+    copies = {volume.copy: volume.hostname for volume in volumes_of_app(apps.memory, "shop")}
+    assert copies == {"1": "w1", "@m1": "m1", "@m2": "m2"}
