@@ -16,6 +16,7 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.orchestration.tasks.new_tasks import iteration_of
+from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.tasks.slots import by_slot, last_task, slot_key_of
 from manager.state.keyed_kinds import APP_HISTORY, records_of
 from manager.state.lifecycle.kept_files import last_holder
@@ -28,7 +29,7 @@ from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
 from shoal.model.ids import ConfigID, IdSource, NodeID, SecretID, ServiceID
 from shoal.model.objects import Service, Task, TaskStatus
-from shoal.model.states import NodeState, TaskState
+from shoal.model.states import NodeState, TaskState, UpdateState
 
 KEPT_SPECS = 10
 """How many recent specs of a service are kept for rollbacks, even without tasks."""
@@ -97,7 +98,8 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
 
     A finished slot keeps its last task, or the slot would look new and be filled again. A
     replacement that failed beside an active task is kept too, or it would be retried
-    immediately. So is the task whose container has the slot's data outside volumes.
+    immediately. So is the task whose container has the slot's data outside volumes, and during
+    an update the slot's first try, or each later one would look like the first.
     """
     if limit < 0 or len(slot) <= limit:
         return ()
@@ -111,8 +113,14 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     if app_of(service.spec.labels) and ended and start_error(ended[-1]):
         room = max(room, SPARE_TRIES + 1)  # they record which nodes were tried
     surplus = max(len(ended) - room, 0)
-    holder = last_holder(slot)
-    return [task for task in ended[: min(surplus, HISTORY_BATCH)] if task is not holder]
+    kept = (last_holder(slot), _first_try(slot, service))
+    return [task for task in ended[: min(surplus, HISTORY_BATCH)] if task not in kept]
+
+
+def _first_try(slot: Sequence[Task], service: Service) -> Task | None:
+    if update_state(service) is not UpdateState.UPDATING:
+        return None
+    return next((task for task in slot if task.spec_version == service.spec_version), None)
 
 
 def _history_of_removed_nodes(

@@ -1,11 +1,15 @@
 """A deploy starts the remaining replicas together, once a canary or a first task runs."""
 
 import asyncio
+from collections import defaultdict
 
 import pytest
+from msgspec.structs import replace
 
 from manager.orchestration.services.rolling_update import SURGE_SLOTS
 from shoal.model.api.apps.canaries import CanaryOptions
+from shoal.model.changes import Update
+from shoal.model.spec.cluster import OrchestrationConfig
 from tests.builders import host_load
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import (
@@ -93,6 +97,33 @@ def test_tasks_that_exit_among_too_many_others_get_a_second_try(connections: int
         shop.start_fault = lacks_connection
         assert (await shop.deploy(checked("new"))).succeeded is (final == "new")
         assert (seen.serving[-1], min(map(len, seen.serving))) == ([final] * 6, 6)
+
+    simulated(test)()
+
+
+@pytest.mark.parametrize("limit", [0, 1, 2, 5])
+def test_short_task_history_gives_no_third_try(limit: int):
+    async def test(shop: AppCluster):
+        cluster = shop.memory.cluster()
+        history = OrchestrationConfig(task_history_retention_limit=limit)
+        spec = replace(cluster.spec, orchestration=history)
+        await shop.manager.write(Update(replace(cluster, spec=spec)))
+        await released(shop, checked("old"))
+        tries = defaultdict(set)
+
+        def only_first_starts(task):
+            if image(task) != "new":
+                return None
+            tries[task.slot].add(task.id)
+            is_spared = task.slot == next(iter(tries)) or len(tries[task.slot]) > 3
+            return None if is_spared else CRASH
+
+        shop.start_fault = only_first_starts
+        assert not (await shop.deploy(checked("new"))).succeeded
+        assert max(map(len, tries.values())) == 2
+        await asyncio.sleep(60)
+        assert running(shop) == ["old"] * 6
+        assert len(shop.memory.tasks_of_service(shop.service("web").id)) <= 6 * max(limit, 2)
 
     simulated(test)()
 
