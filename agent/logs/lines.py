@@ -81,6 +81,7 @@ class LineAssembler:
         self._partial_lines: dict[str, _PartialLine] = {}
         self._rest = b""  # an incomplete record
         self.truncated: set[str] = set()  # streams whose next line has lost its beginning
+        self.has_lost_beginning = False  # so a line's parts are not cut at the usual places
 
     def feed(self, data: bytes) -> list[LogLine]:
         """Add bytes; return the lines that they complete."""
@@ -115,6 +116,7 @@ class LineAssembler:
 
     def note_lost_beginnings(self, streams: Collection[str]) -> None:
         """Mark the long unfinished lines of these streams as parts: reading began in them."""
+        self.has_lost_beginning = bool(streams)
         for stream, partial in self._partial_lines.items():
             if stream in streams and partial.size > MAX_LINE_BYTES // 2:
                 partial.offset = partial.offset or 1

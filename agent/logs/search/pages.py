@@ -22,8 +22,8 @@ from agent.logs.search.line_filter import LineFilter, TaskFilter
 from agent.logs.search.messages import ContainerLog, SearchRequest
 from agent.logs.search.task_log import (
     Tail,
-    begun_lines,
     blocks,
+    exactly_begun_lines,
     lines_after,
     lines_before,
     time_before,
@@ -130,7 +130,7 @@ class HostLogs:
             return
         size = log.end
         if container.running and self._search.follow:
-            self._tails[task] = Tail(log, size, begun_lines(log, size))
+            self._tails[task] = Tail(log, size, exactly_begun_lines(log, size))
             self._filters[task] = self._filter_at(task, container.app, log, size)
             yield from self._steps(task, container.app, log, size)
         else:
@@ -151,7 +151,7 @@ class HostLogs:
 
     def _whole_log_steps(self, task: str, app: str, log: OpenLog, size: int) -> Iterator[_Step]:
         with closing(log):
-            begun = begun_lines(log, size).unfinished_lines
+            begun = exactly_begun_lines(log, size).unfinished_lines
             last = self._filter_at(task, app, log, size).select(begun) if begun else []
             unfinished = [[(entry.time, entry)] for entry in last]
             # The order breaks ties between lines with the same time.

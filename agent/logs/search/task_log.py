@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from agent.logs.files import OpenLog
-from agent.logs.lines import RECORD, STDERR, STDOUT, LineAssembler, LogLine, utc
+from agent.logs.lines import MAX_LINE_BYTES, RECORD, STDERR, STDOUT, LineAssembler, LogLine, utc
 from agent.logs.query import assembler_at, find_record, next_record
 from shoal.model.logs.search import LogSearch
 
@@ -12,6 +12,8 @@ from shoal.model.logs.search import LogSearch
 _FIRST_BLOCK, _MAX_BLOCK = 16 << 10, 512 << 10
 _FOLLOWED_BLOCK = 64 << 10
 _MAX_MARGIN = 1 << 20
+_MAX_LINE_REACH = 16 << 20
+"""How far to go back for the beginning of a line. Parts of a longer line may overlap."""
 MAX_LAG_BYTES = 16 << 20
 
 
@@ -29,7 +31,7 @@ def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[Block]:
     length = _FIRST_BLOCK
     if search.after:
         start = find_record(log, end, lambda time: time > search.after)
-        assembler = begun_lines(log, start)
+        assembler = exactly_begun_lines(log, start)
         while start < end:
             stop = min(start + length, end)
             yield Block(start, stop, _read(log, assembler, start, stop))
@@ -39,7 +41,8 @@ def blocks(log: OpenLog, size: int, search: LogSearch) -> Iterator[Block]:
         start, back = end, length
         while start >= end:  # a power cut may have left a stretch without records
             start, back = next_record(log, end - back, end)[0] if end > back else 0, 2 * back
-        yield Block(start, end, _read(log, begun_lines(log, start), start, end))
+        start, assembler = _before_long_lines(log, start)
+        yield Block(start, end, _read(log, assembler, start, end))
         end, length = start, min(2 * length, _MAX_BLOCK)
 
 
@@ -71,6 +74,26 @@ def lines_after(log: OpenLog, offset: int, size: int, count: int) -> list[LogLin
 def begun_lines(log: OpenLog, offset: int) -> LineAssembler:
     """Return an assembler primed with the lines unfinished at an offset."""
     return assembler_at(log, offset, (STDOUT, STDERR))
+
+
+def exactly_begun_lines(log: OpenLog, offset: int) -> LineAssembler:
+    """Do the same, but hold only what follows the last whole part of a very long line."""
+    start, assembler = _before_long_lines(log, offset)
+    _read(log, assembler, start, offset)
+    return assembler
+
+
+def _before_long_lines(log: OpenLog, offset: int) -> tuple[int, LineAssembler]:
+    """Go back until the beginnings of the unfinished lines are known; return their assembler.
+
+    A very long line is cut into parts from where reading began, so two readers that began at
+    different places in it would return overlapping parts.
+    """
+    start, assembler, back = offset, begun_lines(log, offset), MAX_LINE_BYTES
+    while assembler.has_lost_beginning and back <= _MAX_LINE_REACH:
+        start = next_record(log, offset - back, offset)[0] if offset > back else 0
+        assembler, back = begun_lines(log, start), 2 * back
+    return start, assembler
 
 
 def time_before(log: OpenLog, offset: int) -> str:

@@ -8,7 +8,7 @@ import pytest
 
 from shoal.cli.apps.tasks import log_printer
 from shoal.model.logs.search import LogSearch
-from tests.unit.agent.logs.test_search import Host
+from tests.unit.agent.logs.test_search import Host, texts
 from tests.unit.agent.logs.writing import out, part
 
 MIB, RECORD = 1 << 20, 8192
@@ -50,3 +50,21 @@ async def test_part_of_a_line_comes_with_a_warning(
     assert lengths in (None, found)
     is_whole = found == [3 * MIB + 3]
     assert printed.err.count("only a part of a line of web.1") == (not is_whole)
+
+
+@pytest.mark.parametrize("ending", [[out(999, "")], []], ids=["finished", "unfinished"])
+@pytest.mark.parametrize("seconds", [999, -1], ids=["one-page", "many-pages"])
+def test_search_has_each_part_once_in_both_directions(tmp_path: Path, ending, seconds) -> None:
+    host, count = Host(tmp_path), MIB // RECORD
+    records = [part(2 + n, f"<{n}>".ljust(RECORD, "x")) for n in range(7 * count // 2)]
+    host.log("shop_web.1.id", [out(1, "<start>"), *records, *ending])
+
+    def beginnings(cursor: str, start: str) -> list[str]:
+        pages = [host.page(LogSearch(**{cursor: start}), seconds)]
+        while pages[-1].next:
+            pages.append(host.page(LogSearch(**{cursor: pages[-1].next}), seconds))
+        return sorted(text.partition("x")[0] for text in texts(*pages))
+
+    expected = sorted(["<start>", *(f"<{n * count}>" for n in range(4))])
+    assert beginnings("before", "") == expected
+    assert beginnings("after", "0") == expected
