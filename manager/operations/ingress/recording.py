@@ -8,8 +8,8 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.recording import (
     RECORDING_RELEASE,
+    check_not_combined,
     is_access_log_flag,
-    is_exported,
     unused_flags,
 )
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
@@ -27,11 +27,8 @@ def with_one_recording(view: View, spec: IngressSpec) -> IngressSpec:
             f"--traefik-arg {refused[0][2:]!r}: the ingress sets the format and the file of the"
             " access log itself. Use --record-requests all, and `shoal logs --requests --json`"
         )
-    if is_chosen and (new_flags or is_exported(flags)):
-        raise InvalidArgument(
-            f"--record-requests cannot be combined with --traefik-arg {flags[0][2:]}: leave"
-            " out one of them"
-        )
+    if is_chosen:
+        check_not_combined(flags, stored.traefik_arguments)
     # COMPAT(peer 0.7): Its managers ignore the setting, and its agents print all requests.
     nodes = view.nodes() if spec.record_requests == "all" else view.manager_nodes()
     older = sorted(n.name for n in nodes if not n.left and runs_before(n, RECORDING_RELEASE))

@@ -23,7 +23,12 @@ from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.model.api.routes.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ingress.api import IngressSpec, IngressStatus
-from shoal.model.ingress.recording import RECORDING_RELEASE, Recording, unused_flags
+from shoal.model.ingress.recording import (
+    RECORDING_RELEASE,
+    Recording,
+    check_not_combined,
+    unused_flags,
+)
 from shoal.model.ingress.traefik_source import AUTO
 
 _TEXT_FLAGS = (
@@ -88,6 +93,8 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if file := given.get("acme_ca"):
         given["acme_ca"] = read_pem_files([file])
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    if given.get("record_requests"):  # the manager cannot tell a repeated value from a kept one
+        check_not_combined(given.get("traefik_arguments", ()), before.spec.traefik_arguments)
     label = given.get("node_label", before.spec.node_label)
     address = await floating_ip.address_to_set(
         client, vars(arguments).get("floating_ip"), label

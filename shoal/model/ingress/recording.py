@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Literal
 
+from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_bool
 
 Recording = Literal["slow", "all", "none"]
@@ -27,6 +28,16 @@ def unused_flags(arguments: Sequence[str]) -> list[str]:
     if is_exported(arguments):
         return []
     return [flag for flag in arguments if _name(flag).startswith(f"{ACCESS_LOG}.")]
+
+
+def check_not_combined(arguments: Sequence[str], stored: Sequence[str]) -> None:
+    """Refuse the flags that `--record-requests` cannot replace: new ones, and an export."""
+    flags = list(filter(is_access_log_flag, arguments))
+    if is_exported(flags) or any(flag not in stored for flag in flags):
+        raise InvalidArgument(
+            f"--record-requests cannot be combined with --traefik-arg {flags[0][2:]}: leave"
+            " out one of them"
+        )
 
 
 def recording_of(arguments: Sequence[str]) -> Recording:

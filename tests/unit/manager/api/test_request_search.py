@@ -1,5 +1,6 @@
 """Who may read recorded requests, their setting, and the response times of charts."""
 
+import argparse
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path
@@ -10,12 +11,15 @@ from msgspec.structs import replace
 from manager.api.observability import host_query
 from manager.ingress.traefik_service import proxy_service
 from manager.operations.ingress import recording
+from shoal.cli.ingress import command
 from shoal.common.engine_http import callers
 from shoal.common.engine_http.timestamps import format_nanoseconds, to_nanoseconds
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.charts import Usage
 from shoal.model.api.routes import shoal_routes
 from shoal.model.container import Mount
+from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.logs.search import LogEntry, LogPage, LogSearch
 from shoal.model.spec.task import ContainerSpec
@@ -140,6 +144,19 @@ async def test_setting_that_would_be_ignored_is_refused(
     monkeypatch.setattr(recording, "runs_before", lambda node, _: node.name == "w1")
     _, error = await cluster.client.ask("POST", INGRESS, body)
     assert reason in error["message"]
+
+
+async def test_command_refuses_a_flag_against_the_setting_that_is_stored_already() -> None:
+    class Manager:
+        async def get(self, *_, **__):
+            return IngressStatus(on=True, spec=IngressSpec(record_requests="all"))
+
+    command.add_arguments(parser := argparse.ArgumentParser())
+    words = ["on", "--record-requests", "all", "--traefik-arg", "accesslog=false"]
+    with pytest.raises(
+        InvalidArgument, match="cannot be combined with --traefik-arg accesslog"
+    ):
+        await command._on(Manager(), parser.parse_args(words))
 
 
 async def test_charts_have_percentiles_and_gaps(cluster) -> None:
