@@ -104,3 +104,12 @@ def explain_failed(settings: Iterable[Setting]) -> None:
             f"The stored value of {names} has failed, so deploys do not apply it. Set it again,"
             " or retry it with `shoal env apply`."
         )
+
+
+def removal_notes(owner: str, removed: Iterable[Setting]) -> list[str]:
+    """Return a sentence for each removed variable or secret that services still have."""
+    return [
+        f"{setting.name} was removed, but is still in {', '.join(setting.pending)}: run"
+        f" `shoal env apply {owner_flags(owner)}`"
+        for setting in removed
+    ]

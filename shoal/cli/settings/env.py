@@ -16,6 +16,7 @@ from shoal.cli.settings.changes import (
     explain_failed,
     list_settings,
     owner_flags,
+    removal_notes,
     send_change,
     services_text,
     settings_owner,
@@ -157,8 +158,15 @@ async def _copy(client: Client, arguments: argparse.Namespace) -> int:
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await settings_owner(client, arguments)
     name = arguments.name
-    known = (await list_settings(client, app)).variables
+    settings = await list_settings(client, app)
+    known = settings.variables
+    removed = (
+        variable for variable in settings.removed_variables if name in ("", variable.name)
+    )
+    notes = removal_notes(app, removed)
     variables = [variable for variable in known if name in ("", variable.name)]
+    if name and notes:
+        raise NotFound(notes[0])
     if name and not variables:
         hint = did_you_mean(name, (variable.name for variable in known))
         raise NotFound(f"app {app} has no variable {name}" + (f": {hint}" if hint else ""))
@@ -193,4 +201,6 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         ]:
             say(f"The table does not show the exact value of {', '.join(names)}: add --json.")
         explain_failed(variables)
+    for note in notes:
+        say(f"{note}.")
     return 0

@@ -13,6 +13,7 @@ from shoal.cli.settings.changes import (
     explain_failed,
     list_settings,
     owner_flags,
+    removal_notes,
     send_change,
     services_text,
     settings_owner,
@@ -72,7 +73,8 @@ async def _delete(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await settings_owner(client, arguments)
-    secrets = (await list_settings(client, app)).secrets
+    settings = await list_settings(client, app)
+    secrets = settings.secrets
     now = SystemClock().now()
     if arguments.json:
         print_json(secrets)
@@ -90,4 +92,6 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         )
         print_table(("NAME", "SERVICES", "UPDATED"), rows)
         explain_failed(secrets)
+    for note in removal_notes(app, settings.removed_secrets):
+        say(f"{note}.")
     return 0
