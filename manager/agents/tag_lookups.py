@@ -15,10 +15,17 @@ from shoal.model.api.node_checks.tag_lookups import (
     PresentTag,
 )
 from shoal.model.api.routes.shoal_routes import TAG_DIGEST, TAG_VERSIONS
+from shoal.model.errors import ClusterError, NotFound, is_temporary
+from shoal.model.formats.image_reference import Reference
 from shoal.model.ids import NodeID
 
 T = TypeVar("T")
 _AGENT_SECONDS = 10.0
+
+
+def shows_private_image(error: ClusterError, tag: Reference) -> bool:
+    """Whether an error of `present_to_anyone` means that the image needs a login."""
+    return isinstance(error, NotFound) and not is_temporary(error) and not tag.is_official
 
 
 class TagQueries:

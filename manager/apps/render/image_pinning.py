@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, read_answer
-from manager.agents.tag_lookups import TagQueries
+from manager.agents.tag_lookups import TagQueries, shows_private_image
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.intents.kinds import StaleTag
 from manager.apps.render.kept_images import KeptImages
@@ -262,8 +262,7 @@ class ImagePinner:
         try:
             found = await TagQueries(self._ask_agent, self._me).present_to_anyone(earlier)
         except ClusterError as error:
-            is_private = isinstance(error, NotFound) and not is_temporary(error)
-            return _Move.OWN if is_private and not tag.is_official else _Move.PUBLIC
+            return _Move.OWN if shows_private_image(error, tag) else _Move.PUBLIC
         if found.is_local:
             return _Move.LOCAL
         if not (found.has_moved or earlier.endswith(found.digest)):  # else answers disagree

@@ -11,6 +11,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.agents.tag_lookups import TagQueries, shows_private_image
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
 from manager.apps.rollout.expected_urls import expected_of
@@ -35,7 +36,9 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import SHOAL
 from shoal.model.api.routes.shoal_routes import MOUNTED_DATABASES
 from shoal.model.canary.records import CanaryPhase
-from shoal.model.defaults import image_content, update_rule, written_mounts
+from shoal.model.defaults import image_content, image_of, update_rule, written_mounts
+from shoal.model.errors import ClusterError
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, OwedUrls, Phase, StepState, Trouble
@@ -58,7 +61,7 @@ async def with_rollbacks(
         return states
     # A URL that an earlier change has broken would not work after this rollback either.
     expected = expected_of(view, replace(stored, owed=OwedUrls()), states.timers)
-    find = partial(_harm, operations, NodeQueries(ask_agent, _SEARCH_SECONDS), expected)
+    find = partial(_harm, operations, ask_agent, stored, expected)
     harms = await run_by_key(
         (name, find(service))
         for name, step in rollout.steps.items()
@@ -83,21 +86,16 @@ async def with_rollbacks(
 
 
 def _may_go_back(view: View, rollout: AppRollout, step: ServiceStep, service: Service) -> bool:
-    """Whether the spec that worked still can, as far as the specs and the plan show.
-
-    Someone else's new image may have upgraded any file in its volumes.
-    """
+    """Whether the spec that worked still can, as far as the specs and the plan show."""
     canary = canary_of(view, rollout.uid, step)
     if canary is not None and canary.phase is not CanaryPhase.SKIPPED:
         return False
     old, order = fallback_spec(view, service), step.order
     if step.action is not Action.UPDATE or old is None or has_same_tasks(old, service.spec):
         return False
-    is_built = rollout.services[service.spec.name].is_built
     has_lost_something = order.is_client or order.is_final or order.kept or step.lost_storage
     return (
-        (is_built or image_content(old) == image_content(service.spec))
-        and has_same_tasks(service.spec, step.spec)
+        has_same_tasks(service.spec, step.spec)
         and update_rule(service.spec).failure_action is FailureAction.ROLLBACK
         and not (has_lost_something or order.added_sidecars)
         and set(urls_of(old)) <= set(urls_of(service.spec))
@@ -107,14 +105,41 @@ def _may_go_back(view: View, rollout: AppRollout, step: ServiceStep, service: Se
 
 
 async def _harm(
-    operations: Operations, queries: NodeQueries, expected: Expected, service: Service
+    operations: Operations,
+    ask_agent: AskAgent,
+    rollout: AppRollout,
+    expected: Expected,
+    service: Service,
 ) -> Trouble | None:
     view = operations.memory
     tasks = readiness_of(view, service).running
     message = await _lasting_errors(operations, expected, service) if tasks else ""
-    if not message or await _may_have_database(view, queries, service, tasks):
+    if not message:
         return None
+    tags, nodes = TagQueries(ask_agent, operations.me), NodeQueries(ask_agent, _SEARCH_SECONDS)
+    with acting_as(SHOAL):  # a deployer's rollout needs the answers too
+        if await _has_new_foreign_image(view, tags, rollout, service):
+            return None
+        if await _may_have_database(view, nodes, service, tasks):
+            return None
     return blaming(view, tasks[0], message)
+
+
+async def _has_new_foreign_image(
+    view: View, tags: TagQueries, rollout: AppRollout, service: Service
+) -> bool:
+    """Whether the image is new, and not known to be the owner's: built, loaded or private.
+
+    Someone else's new image may have upgraded any file in its volumes.
+    """
+    old, image = fallback_spec(view, service), image_of(service.spec)
+    is_unchanged = old is not None and image_content(old) == image_content(service.spec)
+    if is_unchanged or rollout.services[service.spec.name].is_built:
+        return False
+    try:
+        return not (await tags.present_to_anyone(image)).is_local
+    except ClusterError as error:
+        return not shows_private_image(error, parse_reference(image))
 
 
 async def _lasting_errors(operations: Operations, expected: Expected, service: Service) -> str:
@@ -147,6 +172,5 @@ async def _may_have_database(
         path = MOUNTED_DATABASES.path(id=task.status.container.container_id)
         return await queries.read_or_none(task.node_id, path, list[str])
 
-    with acting_as(SHOAL):  # a deployer's rollout needs the answer too
-        answers = await run_all(map(databases_of, tasks))
+    answers = await run_all(map(databases_of, tasks))
     return any(answer is None or answer for answer in answers)

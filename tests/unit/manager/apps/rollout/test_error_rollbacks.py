@@ -80,11 +80,21 @@ def test_release_stays_unless_its_volumes_are_known_to_hold_no_database(found) -
     run()
 
 
-@simulated
-async def test_new_image_that_was_not_built_stays(shop) -> None:
-    await running_site(shop)
-    assert not (await shop.deploy(site("500"))).succeeded
-    assert shop.images()["web"] == "500"
+@pytest.mark.parametrize(
+    ("kind", "is_rolled_back"),
+    [("public", False), ("private", True), ("loaded", True), ("unknown", False)],
+)
+def test_image_that_was_not_built_is_rolled_back_if_it_is_the_owners(kind, is_rolled_back):
+    @simulated
+    async def run(shop) -> None:
+        await running_site(shop)
+        shop.private = {"500/site"} if kind in ("private", "unknown") else set()
+        shop.local = {"500/site"} if kind == "loaded" else set()
+        shop.limits_anonymous = kind == "unknown"
+        assert not (await shop.deploy(site("500/site"))).succeeded
+        assert shop.images()["web"] == ("web" if is_rolled_back else "500/site")
+
+    run()
 
 
 @pytest.mark.parametrize(
