@@ -42,13 +42,18 @@ def released_package(commit: str) -> Path:
 
 
 @pytest.fixture
-def host(commit: str, package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
+def debian() -> str:
+    return "bookworm"
+
+
+@pytest.fixture
+def host(commit: str, debian: str, package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
     """A manager of a release with one task."""
     files = [
         *map(released_package, {commit, SEVENTH}),
         ROOT / "build/images/busybox-latest.tar",
     ]
-    with scratch_system(release_root("bookworm"), tmp_path / "m1", systemd=True) as system:
+    with scratch_system(release_root(debian), tmp_path / "m1", systemd=True) as system:
         connect([system])
         system.bring(package, *files)
         system.run(f"""{WITHOUT_CRUN}; {install(RELEASES[commit])}
@@ -70,6 +75,21 @@ def check_runs(host: ScratchSystem, version: str) -> None:
     assert host.run(f"{RUNNING}; shoal --version") == f"Shoal {version}\nshoal {version}"
     host.until("docker service ls | grep 1/1")
     assert host.run(LIVES) == host.run("cat lives")
+
+
+@pytest.mark.parametrize("debian", ["bookworm", "trixie"])
+@pytest.mark.parametrize("commit", [SEVENTH], ids=["last"])
+def test_last_release_is_upgraded_under_its_task_and_returns(host, commit, upgrade) -> None:
+    reads_secret = "docker exec $(docker ps -qf name=reader) cat /run/secrets/word"
+    host.run("printf stored | docker secret create word -")
+    upgrade()
+    check_runs(host, __version__)
+    host.run("docker service create -d --name reader --secret word --init busybox sleep 100000")
+    assert host.until(reads_secret) == "stored"
+
+    host.run(f"{LIVES} >lives; {install(RELEASES[commit])}")
+    check_runs(host, RELEASES[commit])
+    assert host.until(reads_secret) == "stored"
 
 
 @pytest.mark.parametrize("commit", _TOO_OLD, ids=RELEASES.get)
