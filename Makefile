@@ -1,5 +1,5 @@
 # One word, one line each. `make setup` once; ./scripts/test is the short tier of tests.
-.PHONY: setup format lint types arch unit test integration e2e upgrade machine proto dashboard preload reference cli-reference site check wheel dist
+.PHONY: setup format lint types arch unit test release-check integration e2e upgrade machine proto dashboard preload reference cli-reference site check wheel dist
 BIN := .venv/bin
 
 setup: ; ./scripts/install --dev
@@ -14,6 +14,7 @@ types: ; $(BIN)/mypy
 arch: ; $(BIN)/lint-imports && $(BIN)/pytest -q tests/architecture
 unit: ; $(BIN)/pytest -q -n auto $(wildcard tests/unit tests/properties)
 test: ; ./scripts/test
+release-check: ; ./scripts/test --release
 integration: ; $(BIN)/pytest -q tests/contract tests/integration
 e2e: ; $(BIN)/pytest -q tests/e2e
 upgrade: ; $(BIN)/pytest -q tests/upgrade

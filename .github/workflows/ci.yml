@@ -42,14 +42,27 @@ jobs:
   release:
     if: &is-release-run github.ref_type == 'tag' || github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 300
+    timeout-minutes: 120
+    steps:
+      - *checkout
+      - run: .github/in-debian ./scripts/test --release
+
+  extended: # no release waits for it
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
-        part: [static, unit, simulation, integration, e2e, upgrade, faults, compose, machine, arm64, crun, debian-upgrade, fresh, kind, lxc, programs, ubuntu-like]
+        part: [
+          static, unit, integration, simulation-apps, simulation-other, e2e-examples, e2e-dashboard,
+          e2e-builds, e2e-databases, e2e-data, e2e-nodes, e2e-apps, e2e-other, upgrade-apps, upgrade-rolling,
+          upgrade-direct, upgrade-other, faults-random, faults-other, machine-debian, machine-volumes,
+          machine-other, compose, arm64, crun, debian-upgrade, fresh, kind, lxc, programs, ubuntu-like
+          ]
     steps:
       - *checkout
-      - run: .github/in-debian ./scripts/test --release ${{ matrix.part }}
+      - run: .github/in-debian ./scripts/test --extended ${{ matrix.part }}
 
   fresh-seeds: # a search for faults, which no release waits for
     if: github.event_name == 'schedule'
@@ -57,7 +70,7 @@ jobs:
     timeout-minutes: 300
     steps:
       - *checkout
-      - run: .github/in-debian ./scripts/test --release unit simulation faults --fresh-seed "${GITHUB_RUN_NUMBER}0000"
+      - run: .github/in-debian ./scripts/test --extended unit simulation faults --fresh-seed "${GITHUB_RUN_NUMBER}0000"
 
   cpu-time:
     if: *is-release-run

@@ -15,7 +15,7 @@ from packaging.utils import canonicalize_name
 from shoal.cli.distribution.lock import LOCK, LockError, parse_lock, required_names, select_pins
 from shoal.common.host.own_files import ROOT, own_metadata, source_digest
 from shoal.model.ingress.traefik_source import OFFICIAL_IMAGE, OLDEST_VERSION
-from tests.runner.plan import PARTS
+from tests.runner.extended import PARTS
 
 TEXT = (ROOT / LOCK).read_text()
 PINS = parse_lock(TEXT)
@@ -82,8 +82,9 @@ def test_traefik_image_is_exact_and_of_the_tested_minor_version():
     assert f'"traefik-{series}.' in (ROOT / "scripts/pinning/programs.json").read_text()
 
 
-def test_workflow_runs_every_part_of_the_release_tier():
-    assert f"part: [{', '.join(PARTS)}]" in (ROOT / ".github/workflows/ci.yml").read_text()
+def test_workflow_runs_every_part_of_the_extended_tier():
+    _, _, matrix = (ROOT / ".github/workflows/ci.yml").read_text().partition("part: [")
+    assert matrix.partition("]")[0].replace(",", " ").split() == list(PARTS)
 
 
 def errors_of(code, *flags):

@@ -1,22 +1,90 @@
-"""The release tier runs every test, and every seed that once failed."""
+"""Each tier runs the tests that it promises, and every seed that once failed has its test."""
 
+import subprocess
+import sys
 from itertools import product
 from pathlib import Path
 
 import pytest
 
-from tests.runner.plan import ci_tier, files_of, release_tier, rest_tier, short_tier
+from tests.runner import extended, release
+from tests.runner.extended import extended_tier
+from tests.runner.plan import ci_tier, files_of, rest_tier, short_tier
 from tests.seeds import failed_seeds
+from tests.upgrade import versions
 
 ROOT = Path(__file__).parents[2]
+_WHOLE_FILE = ([()], [("not alone",), ("alone",)])
+"""The markers of the steps that together run each test of a file once."""
+_KEEPING_OPTIONS = (
+    *("-q", "-s", "-n", "--full", "--durations=", "--timeout=", "--hypothesis-profile=ci"),
+    *("--dist=", "--maxschedchunk=", "--no-loadscope-reorder"),
+)
 
 
-def test_release_tier_leaves_out_no_folder_and_no_marker():
-    tests = ROOT / "tests"
-    files = [path.relative_to(tests) for path in tests.rglob("test_*.py")]
-    for folder in {str(file) if file.parts[0] == "hosts" else file.parts[0] for file in files}:
-        markers = [s.markers for s in release_tier() if f"tests/{folder}" in s.command]
-        assert markers in ([()], [("not alone",), ("alone",)]), folder
+@pytest.fixture(autouse=True)
+def in_checkout(monkeypatch):
+    monkeypatch.chdir(ROOT)
+
+
+def markers_by_file(steps):
+    found = {}
+    for step in steps:
+        for file in files_of([step]):
+            found.setdefault(file, []).append(step.markers)
+    return found
+
+
+def test_extended_tier_runs_each_file_once_and_whole():
+    found = markers_by_file(extended_tier())
+    assert set(found) == {str(file) for file in Path("tests").rglob("test_*.py")}
+    assert {file for file, markers in found.items() if markers not in _WHOLE_FILE} == set()
+
+
+def test_extended_tier_runs_long_forms_and_has_no_option_that_leaves_tests_out():
+    for step in filter(lambda step: step.is_pytest, extended_tier()):
+        paths = [word for word in step.command if word.startswith("tests/")]
+        options = [word for word in step.command[1:] if word not in paths]
+        assert "--full" in options, step.title
+        assert [word for word in options if not word.startswith(_KEEPING_OPTIONS)] == []
+        assert [path for path in paths if "::" in path] == []
+
+
+def test_parts_and_groups_add_up_to_the_extended_tier():
+    parts = {name: extended_tier([name]) for name in extended.PARTS}
+    assert [step for steps in parts.values() for step in steps] == extended_tier()
+    for group in extended.GROUPS:
+        of_group = [name for name in parts if name.startswith(f"{group}-")]
+        assert extended_tier([group]) == extended_tier(of_group)
+        for name in of_group:  # a part without files would run its whole folder
+            assert f"tests/{group}" not in parts[name][0].command, name
+
+
+@pytest.mark.parametrize("tier", [extended_tier, release.release_check])
+def test_each_step_has_a_report_of_its_own(tier):
+    names = [step.title.replace(" ", "-") for step in tier()]
+    assert len(set(names)) == len(names)
+
+
+def test_release_check_runs_all_of_ci_and_each_chosen_test():
+    steps, ci = release.release_check(), [*short_tier(), *rest_tier()]
+    assert steps[: len(ci)] == ci
+    for path in release.CHOSEN:
+        markers = [s.markers for s in steps[len(ci) :] if f"tests/{path}" in s.command]
+        assert markers in _WHOLE_FILE, path
+
+
+def test_each_choice_of_the_release_check_exists():
+    assert [p for p in release.CHOSEN if "::" not in p and not Path("tests", p).is_file()] == []
+    tests = [f"tests/{path}" for path in sorted(release.CHOSEN) if "::" in path]
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "--full", *tests]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_release_check_upgrades_from_the_last_release():
+    *_, last_commit = versions.RELEASES
+    assert getattr(versions, release.LAST.upper()) == last_commit
 
 
 @pytest.mark.parametrize("folder", ["integration", "e2e"])
@@ -27,7 +95,7 @@ def test_ci_tier_runs_each_test_in_exactly_one_step(folder):
         assert sum(eval(step.words()[-1], marks) for step in steps) == 1, (is_alone, is_shared)
 
 
-def test_short_tier_and_rest_run_each_test_of_ci_once(monkeypatch):
+def test_short_tier_and_rest_run_each_test_of_ci_once():
     def selections(steps):
         return sorted(
             (file, step.markers)
@@ -36,7 +104,6 @@ def test_short_tier_and_rest_run_each_test_of_ci_once(monkeypatch):
             if f"--ignore={file}" not in step.command
         )
 
-    monkeypatch.chdir(ROOT)
     assert selections([*short_tier(), *rest_tier()]) == selections(ci_tier())
 
 
@@ -47,9 +114,9 @@ def test_pytest_enters_every_folder_with_tests(pytestconfig):
     assert [folder for folder in folders if any(map(folder.match, patterns))] == []
 
 
-def test_release_tier_has_fresh_seeds_only_on_request():
-    assert not [w for step in release_tier() for w in step.command if "fresh-seed" in w]
-    assert "--fresh-seed=7" in release_tier(["simulation"], 7)[0].command
+def test_extended_tier_has_fresh_seeds_only_on_request():
+    assert not [w for step in extended_tier() for w in step.command if "fresh-seed" in w]
+    assert "--fresh-seed=7" in extended_tier(["simulation"], 7)[0].command
 
 
 def test_each_failed_seed_belongs_to_an_existing_test():

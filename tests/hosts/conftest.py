@@ -1,4 +1,4 @@
-"""The kinds of hosts that people have. Each file is a part of `scripts/test --release`."""
+"""The kinds of hosts that people have. Each file is a part of `scripts/test --extended`."""
 
 import pytest
 

@@ -1,7 +1,6 @@
 """The program behind `scripts/test`."""
 
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -10,67 +9,46 @@ import time
 from argparse import Namespace
 
 from tests.runner import plan
+from tests.runner.checkout import CheckoutError, check_unchanged, clean_commit
 from tests.runner.execution import run_steps
 from tests.runner.options import parse_options, selected_steps
-from tests.runner.release_record import RecordError, readiness, set_candidate, tested_commit
 from tests.runner.results import REPORTS, summarize, write_junit
 
 _OTHER_TIERS = """
 There are more tests (CONTRIBUTING.md, "Tests"):
-  ./scripts/test --rest      the others that CI runs: every feature, a simulation, an upgrade
-  ./scripts/test --release   every test in its long form, and emulated machines; takes hours"""
-_KEEPS_ALL_TESTS = re.compile(r"-[qsvx]+|--full|--(tb|durations|maxfail|color)=.*")
+  ./scripts/test --rest       the others that CI runs: every feature, a simulation, an upgrade
+  ./scripts/test --release    all of CI, and what a release must not break; about 70 minutes
+  ./scripts/test --extended   every test in its long form; takes many hours, so it has parts"""
 
 
 def main(options: Namespace) -> bool:
     """Run the tests that this machine can run, and return whether the run succeeded."""
-    steps = selected_steps(options)
-    commit = _commit_to_record(options) if options.release is not None else None
-    if commit:
-        steps = _recorded(steps, commit, options)
-    left_out = [step for step in steps if options.missing and step.needs_sandbox]
-    steps = [step for step in steps if step not in left_out]
-    if not options.check and os.geteuid() == 0 and shutil.which("apt-get"):
-        _install(steps, options)
-    succeeded = _run(steps, options, _left_out(left_out, options)) and not left_out
-    if commit and succeeded:
-        is_checked = any(step.part == "static" for step in steps)
-        files = plan.files_of(plan.release_tier())
-        print(readiness(files, has_passed_static_checks=is_checked))
-    elif commit:
-        print("Fix what failed, commit, and go on with `./scripts/test --release --resume`.")
-    elif options.is_short:
+    if options.release:
+        return _check_release(options)
+    succeeded = _run_tier(options)
+    if options.is_short:
         print(_OTHER_TIERS)
     return succeeded
 
 
-def _commit_to_record(options: Namespace) -> str | None:
-    arguments = [*options.arguments, *os.environ.get("PYTEST_ADDOPTS", "").split()]
-    if options.fresh_seed is not None:
-        reason = "fresh seeds only search for faults"
-    elif options.markers or not all(map(_KEEPS_ALL_TESTS.fullmatch, arguments)):
-        reason = "the arguments for pytest may leave out tests"
-    elif commit := tested_commit():
-        return commit
-    else:
-        reason = "it needs a git clone in which all changes are committed"
-    if options.resume or options.candidate:
-        raise RecordError(f"this run cannot count for a release: {reason}")
-    print(f"This run does not count for a release: {reason}.")
-    return None
+def _check_release(options: Namespace) -> bool:
+    if options.missing:
+        sys.exit("test: a release check needs real daemons, which this machine cannot run")
+    commit = clean_commit()
+    print(f"Checking commit {commit} for a release.", flush=True)
+    succeeded = _run_tier(options)
+    check_unchanged(commit)
+    print(f"\nThe release check of commit {commit} {'passed' if succeeded else 'FAILED'}.")
+    return succeeded
 
 
-def _recorded(steps: list[plan.Step], commit: str, options: Namespace) -> list[plan.Step]:
-    record = set_candidate(options.candidate)
-    passed = record.passed_files() if options.resume else set()
-    REPORTS.mkdir(parents=True, exist_ok=True)
-    ignored = REPORTS / "passed-files.args"
-    ignored.write_text("".join(f"--ignore={file}\n" for file in sorted(passed)))
-    return [
-        step.refined([f"--record-at={commit}", f"@{ignored}"])
-        for step in steps
-        if not step.is_pytest or plan.files_of([step]) - passed
-    ]
+def _run_tier(options: Namespace) -> bool:
+    steps = selected_steps(options)
+    left_out = [step for step in steps if options.missing and step.needs_sandbox]
+    steps = [step for step in steps if step not in left_out]
+    if not options.check and os.geteuid() == 0 and shutil.which("apt-get"):
+        _install(steps, options)
+    return _run(steps, options, _left_out(left_out, options)) and not left_out
 
 
 def _install(steps: list[plan.Step], options: Namespace) -> None:
@@ -97,7 +75,7 @@ def _run(steps: list[plan.Step], options: Namespace, left_out: str) -> bool:
     table, succeeded = summarize(
         results,
         time.monotonic() - began,
-        must_be_complete=is_ci or options.release is not None,
+        must_be_complete=is_ci or options.release or options.extended is not None,
         left_out=left_out,
     )
     print(f"\n=== summary\n{table}")
@@ -108,7 +86,7 @@ for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
     signal.signal(number, signal.default_int_handler)
 try:
     sys.exit(0 if main(parse_options(sys.argv[1:])) else 1)
-except RecordError as error:
+except CheckoutError as error:
     sys.exit(f"test: {error}")
 except KeyboardInterrupt:
     sys.exit(130)

@@ -5,12 +5,15 @@ tests or seeds apply to all tests of CI, unless a tier is given.
 """
 
 import argparse
+import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.runner import plan
+from tests.runner import extended, plan, release
 
 _SELECTING = ("-k", "--full", "--seed", "--lf", "--last-failed", "--rewrite-manual")
+_KEEPS_ALL_TESTS = re.compile(r"-[qsvx]+|--(tb|durations|maxfail|color)=.*")
 
 
 def parse_options(words: Sequence[str]) -> argparse.Namespace:
@@ -18,21 +21,32 @@ def parse_options(words: Sequence[str]) -> argparse.Namespace:
     parser = _parser()
     options, arguments = parser.parse_known_args(words)
     options.arguments = arguments
-    if options.release is None:
-        if options.fresh_seed is not None or options.resume or options.candidate:
-            parser.error("--fresh-seed, --resume and --candidate need --release")
-    elif options.fresh_seed is not None and options.resume:
-        parser.error("--fresh-seed searches for faults, and has no results to --resume")
+    is_extended = options.extended is not None
+    if options.fresh_seed is not None and not is_extended:
+        parser.error("--fresh-seed needs --extended")
+    if options.release and (changes := _changes_of_selection(options)):
+        parser.error(
+            f"--release always runs the same tests, and `{' '.join(changes)}` could change"
+            " them; use --extended PART, or pytest itself, to choose tests"
+        )
     has_tier = options.check or options.rest or options.machines or options.only
     selects = options.markers or any(word.startswith(_SELECTING) for word in arguments)
-    options.is_short = not (has_tier or selects or options.release is not None)
+    options.is_short = not (has_tier or selects or options.release or is_extended)
     return options
+
+
+def _changes_of_selection(options: argparse.Namespace) -> list[str]:
+    arguments = [*options.arguments, *os.environ.get("PYTEST_ADDOPTS", "").split()]
+    changes = [word for word in arguments if not _KEEPS_ALL_TESTS.fullmatch(word)]
+    return [*changes, *(f"-m {marker}" for marker in options.markers)]
 
 
 def selected_steps(options: argparse.Namespace) -> list[plan.Step]:
     full = "--full" in options.arguments
-    if options.release is not None:
-        steps = plan.release_tier(options.release, options.fresh_seed)
+    if options.release:
+        steps = release.release_check()
+    elif options.extended is not None:
+        steps = extended.extended_tier(options.extended, options.fresh_seed)
     elif options.check or (options.is_short and options.missing):
         steps = plan.check_tier()
     elif options.is_short:
@@ -64,20 +78,23 @@ def _parser() -> argparse.ArgumentParser:
     )
     tier.add_argument(
         "--release",
+        action="store_true",
+        help="check the committed code for a release: CI, and the slow tests of data, upgrades,"
+        " roles and the manual",
+    )
+    tier.add_argument(
+        "--extended",
         nargs="*",
-        choices=plan.PARTS,
+        choices=extended.NAMES,
         metavar="PART",
-        help=f"every test in its long form; or these parts: {', '.join(plan.PARTS)}",
+        help=f"every test in its long form; or these parts: {', '.join(extended.PARTS)}."
+        f" Each of {', '.join(extended.GROUPS)} stands for the parts that begin with it",
     )
-    release = parser.add_argument_group("with --release")
-    release.add_argument(
-        "--resume", action="store_true", help="leave out files that passed since the candidate"
-    )
-    release.add_argument(
-        "--candidate", metavar="COMMIT", help="count only passes at or after this commit"
-    )
-    release.add_argument(
-        "--fresh-seed", type=int, metavar="N", help="search for faults with the seeds from N on"
+    parser.add_argument(
+        "--fresh-seed",
+        type=int,
+        metavar="N",
+        help="with --extended, search for faults with the seeds from N on",
     )
     parser.add_argument(
         "-m", dest="markers", action="append", default=[], help="only tests with these markers"

@@ -1,4 +1,4 @@
-"""The steps of each tier. They run one after the other, unless they are in the background."""
+"""The steps of CI's tiers. They run one after the other, unless they are in the background."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -10,7 +10,7 @@ MAIN_JOB = ("tutorial", "cluster", "ingress", "network", "access", "canary")
 
 @dataclass(frozen=True)
 class Step:
-    """A command. `--release PART` selects the steps of a part."""
+    """A command. `part` is its kind of tests, such as `unit` or `e2e`."""
 
     part: str
     title: str
@@ -45,18 +45,18 @@ class Step:
         return [*self.command, *(["-m", expression] if expression else [])]
 
 
-def _pytest(part: str, *arguments: str, folders: Sequence[str] = ()) -> Step:
+def pytest_step(part: str, *arguments: str, folders: Sequence[str] = ()) -> Step:
     paths = [f"tests/{folder}" for folder in folders or [part]]
     return Step(part, part, ("pytest", "-q", "--durations=10", *paths, *arguments))
 
 
-def _parallel(step: Step, *, workers: int) -> Step:
+def parallel(step: Step, *, workers: int, dist: str = "loadfile") -> Step:
     """These tests often wait for the kernel or for daemons, so three share two cores."""
     order = ["--no-loadscope-reorder"] if step.part == "e2e" else []  # its conftest.py sorts
-    return step.refined([f"-n{workers}", "--dist=loadfile", *order], ["not alone"])
+    return step.refined([f"-n{workers}", f"--dist={dist}", *order], ["not alone"])
 
 
-def _alone(step: Step) -> Step:
+def alone(step: Step) -> Step:
     return replace(
         step.refined(markers=["alone"]), title=f"{step.title} alone", runs_alone=True
     )
@@ -67,7 +67,7 @@ def _side_by_side(e2e: Step, *, workers: int) -> tuple[Step, Step]:
     shared = e2e.refined(markers=["not alone", "shared_cluster"])
     return (
         replace(shared, title=f"{e2e.title} cluster", in_background=True),
-        _parallel(e2e, workers=workers).refined(markers=["not shared_cluster"]),
+        parallel(e2e, workers=workers).refined(markers=["not shared_cluster"]),
     )
 
 
@@ -79,50 +79,38 @@ def _in_form(step: Step, *, full: bool) -> Step:
     return step.refined(["--full"]) if full else step.refined(markers=["not slow"])
 
 
-def _host(file: Path) -> Step:
-    """The tests of one kind of host print the versions that they ran with."""
-    part = file.stem.removeprefix("test_").replace("_", "-")
-    return _pytest(part, "-s", folders=[f"hosts/{file.name}"])
-
-
-_STATIC = (
+STATIC = (
     Step("static", "format", ("ruff", "format", "--check", ".")),
     Step("static", "lint", ("ruff", "check", ".")),
     Step("static", "types", ("mypy", "--num-workers=auto")),
     Step("static", "imports", ("lint-imports",)),
 )
-_UNIT = _pytest(
+UNIT = pytest_step(
     "unit",
     "-nauto",
     "--dist=worksteal",
     "--hypothesis-profile=ci",  # no deadlines, which a busy machine would miss
     folders=["architecture", "properties", "unit"],
 )
-_SIMULATION = _pytest("simulation", "-nauto", "--maxschedchunk=2", "--timeout=1200")
-_INTEGRATION = _pytest("integration", folders=["contract", "integration"])
-_E2E = _pytest("e2e")
+SIMULATION_OPTIONS = ("-nauto", "--maxschedchunk=2", "--timeout=1200")
+_SIMULATION = pytest_step("simulation", *SIMULATION_OPTIONS)
+_INTEGRATION = pytest_step("integration", folders=["contract", "integration"])
+_E2E = pytest_step("e2e")
 _SERIAL = (
-    *map(_alone, (_INTEGRATION, _E2E)),
-    *(replace(_pytest(part), runs_alone=True) for part in ("upgrade", "faults")),
+    *map(alone, (_INTEGRATION, _E2E)),
+    *(replace(pytest_step(part), runs_alone=True) for part in ("upgrade", "faults")),
 )
-_COMPOSE = replace(_pytest("compose"), runs_alone=True)
-_MACHINE = _pytest("machine", "--full")
-_RELEASE = (
-    *(*_STATIC, _UNIT, _SIMULATION),
-    *(_parallel(_INTEGRATION, workers=3), _parallel(_E2E, workers=3)),
-    *(*_SERIAL, _COMPOSE, _MACHINE),
-    *map(_host, sorted((Path(__file__).parents[1] / "hosts").glob("test_*.py"))),
-)
+_MACHINE = pytest_step("machine", "--full")
 _CI = (
-    *(*_STATIC, _UNIT),
+    *(*STATIC, UNIT),
     *_side_by_side(_E2E, workers=2),
-    _parallel(_INTEGRATION, workers=2),
+    parallel(_INTEGRATION, workers=2),
     # The serial steps mostly wait, and the simulation's time is virtual.
     replace(_SIMULATION, in_background=True, has_low_priority=True),
     *_SERIAL,
 )
 _MAIN_FILES = [f"e2e/test_{name}.py" for name in MAIN_JOB]
-_MAIN = replace(_pytest("e2e", folders=_MAIN_FILES), title="main job")
+_MAIN = replace(pytest_step("e2e", folders=_MAIN_FILES), title="main job")
 # These run the code of an earlier release, and need the git history.
 _COMPATIBILITY_FILES = [
     f"architecture/test_{name}.py"
@@ -132,15 +120,14 @@ _COMPATIBILITY_FILES = [
     )
 ]
 _COMPATIBILITY = replace(
-    _pytest("unit", "-nauto", "--dist=loadfile", folders=_COMPATIBILITY_FILES),
+    pytest_step("unit", "-nauto", "--dist=loadfile", folders=_COMPATIBILITY_FILES),
     title="compatibility",
 )
 _SHORT = (
     # The other steps use the processor time in which these wait for their daemons.
     *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
-    *(*_STATIC, _without(_UNIT, _COMPATIBILITY_FILES), _alone(_MAIN)),
+    *(*STATIC, _without(UNIT, _COMPATIBILITY_FILES), alone(_MAIN)),
 )
-PARTS = tuple(dict.fromkeys(step.part for step in _RELEASE))
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
 
 
@@ -169,17 +156,10 @@ def ci_tier(
     return [*steps, _MACHINE] if machines else steps
 
 
-def release_tier(parts: Sequence[str] = (), fresh_seed: int | None = None) -> list[Step]:
-    # The second plugin imports the first, and pytest refuses a plugin that is imported already.
-    arguments = ["--full", "-ptests.seeds", "-ptests.runner.release_plugin"]
-    if fresh_seed is not None:
-        arguments.append(f"--fresh-seed={fresh_seed}")
-    return [step.refined(arguments) for step in _RELEASE if step.part in (parts or PARTS)]
-
-
 def files_of(steps: Sequence[Step]) -> set[str]:
     """Return the test files in the paths that these steps give to pytest."""
-    paths = {Path(word) for step in steps for word in step.command if word.startswith("tests/")}
+    words = (word for step in steps for word in step.command if word.startswith("tests/"))
+    paths = {Path(word.partition("::")[0]) for word in words}
     return {
         str(file)
         for path in paths

@@ -75,10 +75,10 @@ def summarize(
     is_incomplete = total.verdict() == "INCOMPLETE"
     if is_incomplete:
         lines.append("Some tests did not run. Provide what they need, and run them again.")
-        lines.append("In CI and in the release tier, that is a failure.")
+        lines.append("That fails CI, the release check and the extended tier.")
     is_empty = bool(counts) and sum(result.is_empty for result in results) == len(counts)
     if is_empty:
-        lines.append("No test of this tier matches. `scripts/test --release` has all tests.")
+        lines.append("No test of this tier matches. `scripts/test --extended` has all tests.")
     failed = total.code or is_empty or (is_incomplete and must_be_complete)
     return "\n".join(lines), not failed
 
@@ -91,5 +91,5 @@ def write_junit(results: Sequence[Result], file: Path) -> None:
 
 
 def _row(result: Result) -> str:
-    row = f"{result.title:<18} {result.verdict():<18} {result.seconds:5.0f} s"
+    row = f"{result.title:<24} {result.verdict():<18} {result.seconds:5.0f} s"
     return f"{row} {result.passed:6} tests passed" if result.passed else row

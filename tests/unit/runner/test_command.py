@@ -7,25 +7,29 @@ from pathlib import Path
 
 import pytest
 
-from shoal import __version__
 from tests.project_files import write_files
-from tests.runner import plan, release_record
+from tests.runner import checkout, plan
 from tests.runner.options import parse_options, selected_steps
-from tests.runner.release_record import RECORD, Pass, Record, RecordError, read_record
 from tests.runner.results import summarize
 from tests.tools import tool
 
 ROOT = Path(__file__).parents[3]
 PASSES = "def test_a(): pass\n"
+_GIT = "git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
+_SMALL_RELEASE_CHECK = """
+import runpy
+from tests.runner import plan, release
+release.release_check = lambda: [plan.pytest_step("upgrade")]
+runpy.run_module("tests.runner")
+"""
 
 
 def commit(files):
     write_files(Path(), files)
-    git = "git -c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
     subprocess.run(
-        ["sh", "-ec", f"git init -q; git add .; {git} commit -qm Change"], check=True
+        ["sh", "-ec", f"git init -q; git add .; {_GIT} commit -qm Change"], check=True
     )
-    return release_record.tested_commit()
+    return checkout.clean_commit()
 
 
 @pytest.fixture
@@ -54,76 +58,68 @@ def run(*words):
     return done.returncode, done.stdout + done.stderr
 
 
-def test_release_resumes_after_a_kill_and_a_fix(first):
-    kills = f"import os\n{PASSES}def test_b(): os.kill(os.getpid(), 9)\n"
-    candidate = commit({"tests/upgrade/test_2.py": kills})
-    assert run("--release", "upgrade")[0] == 1
-    assert read_record().passed_files() == {"tests/upgrade/test_1.py"}
-    fix = commit({"tests/upgrade/test_2.py": PASSES})
-    code, output = run("--release", "upgrade", "--resume")
-    assert (code, "not ready: 2 of 2" in output) == (0, True), output  # no static checks
-    files = set(read_record().passes)
-    assert "is ready" in release_record.readiness(files, has_passed_static_checks=True)
-    assert "not ready" in release_record.readiness({"other"}, has_passed_static_checks=True)
-    assert [found.commit for found in read_record().passes.values()] == [candidate, fix]
+def check_release(*words):
+    """Run `--release` with the project's `tests/upgrade` as its only step."""
+    command = [sys.executable, "-c", _SMALL_RELEASE_CHECK, "--release", *words]
+    done = subprocess.run(command, capture_output=True, text=True)
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_release_check_names_the_commit_that_has_passed(first):
+    code, output = check_release("-q")
+    assert code == 0, output
+    assert output.endswith(f"The release check of commit {first} passed.\n")
 
 
 @pytest.mark.slow
-def test_parallel_run_records_only_files_whose_tests_all_passed(first):
-    endings = {
-        "alone": "@pytest.mark.alone\ndef test_b(): pass",
-        "unsupported": "def test_b(): pytest.skip(UNSUPPORTED)",
-        "fails_beside_alone": "@pytest.mark.alone\ndef test_b(): pass\ndef test_c(): 1 / 0",
-        "skips": "def test_b(): tool('absent-program')",
-        "teardown_fails": "def test_b(request): request.addfinalizer(lambda: 1 / 0)",
-    }
-    start = f"import pytest\nfrom tests.tools import *\n{PASSES}"
-    files = {f"tests/e2e/test_{name}.py": start + end for name, end in endings.items()}
-    Record(first, {"tests/e2e/test_teardown_fails.py": Pass(1, commit(files))}).write()
-    assert run("--release", "e2e")[0] == 1
-    assert list(read_record().passes) == list(files)[:2]
+@pytest.mark.parametrize("body", ["1 / 0", "tool('absent-program')", "os.kill(os.getpid(), 9)"])
+def test_release_check_fails_unless_each_test_ran_and_passed(first, body):
+    source = f"import os\nfrom tests.tools import tool\ndef test_b(): {body}\n"
+    failing = commit({"tests/upgrade/test_2.py": source})
+    code, output = check_release()
+    assert code == 1
+    assert output.endswith(f"The release check of commit {failing} FAILED.\n")
 
 
-def test_pass_counts_from_the_candidate_on_until_its_file_changes(first):
-    candidate = commit({"changed": "1"})
-    later = commit({"changed": "2"})
-    commits = {
-        "old": first,
-        "at": candidate,
-        "changed": candidate,
-        "after": later,
-        "lost": "ab",
-    }
-    record = Record(candidate, {file: Pass(1, found) for file, found in commits.items()})
-    assert record.passed_files() == {"at", "after"}
-    commit({"tests/failed_seeds.txt": "at::test_a 7"})
-    assert record.passed_files() == {"after"}
-    with pytest.raises(RecordError, match="not in the history"):
-        release_record.set_candidate("absent")
+@pytest.mark.parametrize("file", ["tests/upgrade/test_1.py", "new.py"])
+def test_release_check_refuses_uncommitted_changes(first, file):
+    Path(file).write_text("# changed\n")
+    code, output = check_release()
+    assert (code, file in output, "===" in output) == (1, True, False)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("words", [["-k", "test_a"], ["-m", "not alone"], ["--fresh-seed=5"]])
-def test_partial_run_and_search_record_nothing(first, words):
-    code, output = run("--release", "upgrade", *words)
-    assert (code, "does not count" in output, RECORD.exists()) == (0, True, False)
+@pytest.mark.parametrize(
+    "change", ["echo >>conftest.py", f"{_GIT} commit --allow-empty -m New"]
+)
+def test_release_check_does_not_count_if_the_checkout_changes_meanwhile(first, change):
+    source = f"import os\ndef test_b(): assert os.system({change!r}) == 0\n"
+    checked = commit({"tests/upgrade/test_2.py": source})
+    code, output = check_release()
+    assert (code, f"does not count for commit {checked}" in output) == (1, True)
+    assert "The release check of" not in output
 
 
-def test_uncommitted_change_is_no_tested_commit(first):
-    release_record.set_candidate(None)
-    assert release_record.tested_commit() == first
-    Path("new.py").touch()
-    assert release_record.tested_commit() is None
+def test_release_check_refuses_a_machine_without_a_sandbox(first):
+    code, output = check_release("--missing=needs root")
+    assert (code, "needs real daemons" in output, "===" in output) == (1, True, False)
 
 
-def test_record_is_read_as_editors_save_it_and_only_for_this_version(first):
-    RECORD.write_text(f"\ufeffcandidate {__version__} ab\r\n\r\nfile 3 cd \r\n")
-    assert read_record() == Record("ab", {"file": Pass(3, "cd")})
-    RECORD.write_text("candidate 0.1.0 ab\nfile 3 cd\n")
-    assert read_record() == Record()
-    RECORD.write_text("<<<<<<< HEAD\n")
-    with pytest.raises(RecordError, match="line 1"):
-        read_record()
+def test_release_check_refuses_a_folder_that_is_no_clone(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(checkout.CheckoutError, match="needs a git clone"):
+        checkout.clean_commit()
+
+
+@pytest.mark.parametrize(
+    ("words", "variable"),
+    [(["-k", "a"], ""), (["-m", "root"], ""), (["e2e"], ""), (["--co"], ""), ([], "--lf")],
+)
+def test_release_check_refuses_a_selection(words, variable, monkeypatch, capsys):
+    monkeypatch.setenv("PYTEST_ADDOPTS", variable)
+    with pytest.raises(SystemExit):
+        parse_options(["--release", *words])
+    assert "use --extended PART" in capsys.readouterr().err
 
 
 def test_short_tier_without_a_sandbox_runs_the_checks_and_fails_only_in_ci():
