@@ -90,7 +90,8 @@ def test_next_deploy_finds_a_version_that_has_worked(skip: bool):
     async def test(cluster: CanaryCluster):
         shop = cluster.shop
         await quietly_deployed(cluster, "old", "new")
-        tasks = shop.running("web")
+        # An old task may still be stopping.
+        tasks = {task for task in shop.running("web") if shop.memory.task(task).wanted}
         verdict = await shop.deploy(project(web=web("crash")), canary=CanaryOptions(skip=skip))
         assert (verdict.succeeded, shop.images()["web"]) == (False, "new")
         assert skip or shop.running("web") == tasks
