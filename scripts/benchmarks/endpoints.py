@@ -5,7 +5,7 @@ is the same: one more service without a virtual IP has the rest. Each change add
 replica of one service. It is timed from the API call, and for a new replica also from the start
 of its process, until the rules in the last container have the changed virtual IP and the DNS
 server on each host returns the changed addresses. An agent updates the forwarding entries of
-its host before these.
+its host before these. The tasks have a stop grace period of 0.
 """
 
 import random

@@ -3,7 +3,7 @@
 Requests and websockets go through HTTPS on all hosts of a 3+2 sandbox. Each deploy builds and
 replaces `web`, which gets the requests, and `worker`; `chat` holds the websockets and stays.
 `web` and `chat` have 5 replicas, finish their requests on SIGTERM, and have a health check with
-a `start_interval` of 1 s.
+a `start_interval` of 1 s and a `start_period` of 2 minutes.
 
 `--recording ROUNDS` measures the CPU time that recording requests adds instead.
 """

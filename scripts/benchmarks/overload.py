@@ -5,6 +5,8 @@ quota. The cluster has apps with built images and volumes, scheduled backups and
 A deploy, a backup and a deploy from git take turns until the time is over; each result lists
 their seconds, with null for a failure. The target is that they finish, that no daemon
 restarts, and that the leader changes at most twice.
+
+The app from git has a monitor period of 1 s instead of 5 s. No app has visitors.
 """
 
 import os

@@ -3,6 +3,7 @@
 Three managers and two workers are connected by a mesh. Two sites of `shoal deploy`, with one
 and two replicas, each get 20 HTTPS requests a second at the floating IP, on new connections.
 PostgreSQL runs on a replicated volume, and its client records each acknowledged commit.
+Its restart delay is 1 s instead of 5 s.
 
 all      `shoal node reboot --all`, and each node's tasks before it and two minutes after it
 leader   `shoal sandbox reboot` of the leader, while it holds the floating IP

@@ -8,8 +8,9 @@ quiet      a deploy without traffic, compared with --no-canary
 rollback   `shoal rollback` of 3 and of 10 replicas, until all requests get the earlier release
 scale      the requests triple; writes to the store under steady load
 cpu        the same with a target for CPU
-wake       one request, and 200 at once, to an app that is asleep
+wake       one request, and 200 at once, to an app that is asleep, with `idle: 5s`
 
+The service of a canary has 3 replicas.
 A deploy's time counts from when the canary serves, and a rollback's from the command's start.
 Each part has its target, and `met` says whether every round reached it.
 """

@@ -4,6 +4,7 @@ A round has the backups of the cluster, the definitions and the volumes, to a di
 versions run it in the same minute. It is not the one round of a day that verifies and prunes,
 and it lists no repository, as it would for an app with several volumes.
 restic chooses the cost of a key by the machine's load, so all versions get the same keys.
+Restore tests are off.
 
     cpu_seconds   of the daemons and all their children
     more_mb       the peak of their anonymous memory, above that before the round

@@ -8,6 +8,7 @@ spaced sizes. Docker's counterpart of `shoal logs -f` is `docker service logs -f
 
 In a burst, a container writes as fast as it can, after silence or after steady lines. The
 overshoot is by how much its largest file exceeds `max-size`; Docker has none.
+Both sides have `max-size=20m` and `max-file=2`, and in a burst `max-file=9`.
 """
 
 import os

@@ -3,6 +3,7 @@
 The laptop has the cluster saved, and its ssh connects through `lockstep_relay`. Each figure is
 the command's round trips minus those of `ssh true`, which logs in and runs one program. The
 deploy is a one-line change of a built project with a `.dockerignore`, without visitors.
+Its service has a `stop_grace_period` of 1 s.
 
 The smallest count of all rounds is reported, because a disturbance can only add to a count.
 """
