@@ -1,21 +1,34 @@
 """Measure a deploy whose project has a large dump, or many small files, in a bind.
 
-The baseline is `tar | sha256sum` of the same folder, in the same run. The deploy uses a
-local socket, and a monitor period of 1 ms instead of 5 s.
+A first deploy is followed by one without changes, and by one with a changed file. They use a
+local socket, and a monitor period of 1 ms instead of 5 s. The baselines are measured in the
+same run: `tar | sha256sum` reads the folder, `copy` also unpacks and syncs it as a node must,
+and `find` reads the status of each file.
 """
 
 import os
+import resource
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from scripts.benchmarks.tools.host import Host, one_host, peak_megabytes
+from scripts.benchmarks.tools.processor_time import processor_seconds
 
 MEGABYTE = 1_000_000
 _FILES_PER_DIRECTORY = 500
+_SAMPLE_SECONDS = 0.05
+_BASELINES = {
+    "tar_and_hash": "tar -c init | sha256sum",
+    "copy": "mkdir copy && tar -c init | tee copy.tar | tar -x -C copy"
+    " && sha256sum copy.tar && sync -f copy",
+    "find": "find init -printf '%p %s %T@ %C@\\n'",
+}
 _COMPOSE = """\
 name: binds
 services:
@@ -36,21 +49,21 @@ def binds(megabytes: int, files: int, *, is_writable: bool) -> dict[str, Any]:
         )
         _write_files(project, megabytes, files)
         os.sync()  # or the deploy's sync would wait for these files too
-        began = time.monotonic()
-        subprocess.run(["sh", "-c", "tar -c init | sha256sum >&2"], cwd=project, check=True)
-        baseline = time.monotonic() - began
+        baselines = {name: _baseline(script, project) for name, script in _BASELINES.items()}
         agent = host.pids()["agent"]
         before = peak_megabytes(agent)
-        seconds, client = _deploy(host, project)
+        first, unchanged = _deploy(host, project), _deploy(host, project)
+        with (project / "init" / "dump.sql").open("ab") as dump:
+            dump.write(b"changed")
         return {
             "megabytes": megabytes,
             "files": files,
             "writable": is_writable,
-            "seconds": round(seconds, 1),
-            "tar_and_hash_seconds": round(baseline, 1),
-            "ratio": round(seconds / baseline, 1),
-            "unchanged_seconds": round(_deploy(host, project)[0], 1),
-            "client_peak_mb": client,
+            **baselines,
+            "first": first,
+            "unchanged": unchanged,
+            "one_changed": _deploy(host, project),
+            "ratio": round(first["seconds"] / baselines["tar_and_hash"]["seconds"], 1),
             "agent_peak_mb_before": before,
             "agent_peak_mb": peak_megabytes(agent),
         }
@@ -67,13 +80,54 @@ def _write_files(project: Path, megabytes: int, files: int) -> None:
         (folder / f"file-{number}").write_text(str(number))
 
 
-def _deploy(host: Host, project: Path) -> tuple[float, int]:
-    """Return the seconds and the peak memory in MB of `shoal deploy`."""
+def _baseline(script: str, project: Path) -> dict[str, float]:
+    began, before = time.monotonic(), _seconds_of_own_children()
+    subprocess.run(
+        ["/bin/sh", "-c", script], cwd=project, check=True, stdout=subprocess.DEVNULL
+    )
+    return {
+        "seconds": round(time.monotonic() - began, 2),
+        "cpu_seconds": round(_seconds_of_own_children() - before, 2),
+    }
+
+
+def _seconds_of_own_children() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+def _deploy(host: Host, project: Path) -> dict[str, Any]:
+    """Return the time and peak memory of `shoal deploy`, and the CPU time of each program."""
     command = [sys.executable, "-m", "shoal.cli", "deploy", "-H", f"unix://{host.socket}"]
-    began = time.monotonic()
+    pids = host.pids()
+    daemons = {name: processor_seconds(pids[name]) for name in ("agent", "manager")}
+    helpers = dict(_descendants(pids["agent"]))
+    helpers_before, began = sum(helpers.values()), time.monotonic()
     process = subprocess.Popen(command, cwd=project, stdout=sys.stderr)
-    _, status, usage = os.wait4(process.pid, 0)
+    while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
+        helpers.update(_descendants(pids["agent"]))
+        time.sleep(_SAMPLE_SECONDS)
+    _, status, usage = ended
     process.returncode = os.waitstatus_to_exitcode(status)
     if process.returncode:
         raise SystemExit("shoal deploy failed")
-    return time.monotonic() - began, usage.ru_maxrss * 1024 // MEGABYTE
+    cpu = {
+        "client": usage.ru_utime + usage.ru_stime,
+        **{name: processor_seconds(pids[name]) - before for name, before in daemons.items()},
+        "agent_helpers": sum(helpers.values()) - helpers_before,
+    }
+    return {
+        "seconds": round(time.monotonic() - began, 1),
+        "cpu_seconds": round(sum(cpu.values()), 2),
+        "cpu_seconds_of": {name: round(seconds, 2) for name, seconds in cpu.items()},
+        "client_peak_mb": usage.ru_maxrss * 1024 // MEGABYTE,
+    }
+
+
+def _descendants(parent: int) -> Iterator[tuple[int, float]]:
+    """Yield the CPU time of each process below one. Nobody reaps an unpacker to learn it."""
+    with suppress(OSError):  # a process or thread has ended
+        for children in Path(f"/proc/{parent}/task").glob("*/children"):
+            for pid in map(int, children.read_text().split()):
+                yield pid, processor_seconds(pid)
+                yield from _descendants(pid)
