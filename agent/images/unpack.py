@@ -27,16 +27,17 @@ import stat
 import sys
 import tarfile
 from collections.abc import Iterator
-from typing import IO, Any, Final, NoReturn, cast
+from typing import Any, Final, NoReturn
 
 from agent.disk import overlay_attributes
 from agent.disk.confinement import confine
 from agent.disk.layer_format import OPAQUE_MARKER, WHITEOUT, is_layer_attribute
-from agent.images.layer_stream import CHUNK, LayerStream
+from agent.images.layer_stream import LayerStream
 from shoal.common.linux import libc
 from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
-from shoal.common.tar.members import Member, Refused
+from shoal.common.tar.reader import ArchiveReader, Refused
+from shoal.common.tar.stream import CHUNK
 
 PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
 """Marks an archive of a project's files: it has no whiteouts, and must have its end blocks."""
@@ -65,7 +66,7 @@ class Unpacker:
         self.members = 0
         self._times: dict[str, float] = {}
 
-    def add(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+    def add(self, archive: ArchiveReader, member: tarfile.TarInfo) -> None:
         """Create one member, or reject the whole layer."""
         self.members += 1
         if self.members > self._limits["members"]:
@@ -192,16 +193,13 @@ class Unpacker:
             raise Refused(f"{member.name!r} is of an unknown kind ({member.type!r})")
         self._set_attributes(path, member)
 
-    def _file(self, archive: tarfile.TarFile, member: tarfile.TarInfo, path: str) -> None:
+    def _file(self, archive: ArchiveReader, member: tarfile.TarInfo, path: str) -> None:
         self.size += member.size
         if member.size < 0 or member.size > self._limits["file"]:
             raise Refused(f"{member.name!r} is larger than {self._limits['file']} bytes")
         if self.size > self._limits["bytes"]:
             raise Refused(f"it unpacks to more than {self._limits['bytes']} bytes")
-        # The archive's stream is at the content, which only a sparse member has in pieces.
-        source = archive.extractfile(member) if member.issparse() else archive.fileobj
-        if source is None:
-            raise Refused(f"{member.name!r} has no content")
+        source = archive.content(member)
         try:
             target = os.open(path, _CREATE, 0o600)
         except FileExistsError:
@@ -343,16 +341,9 @@ def unpack(source: Iterator[bytes], limits: dict[str, Any]) -> dict[str, Any]:
     stream = LayerStream(source, limits["bytes"])
     unpacker = Unpacker(limits)
     try:
-        with tarfile.open(
-            fileobj=cast("IO[bytes]", stream),
-            mode="r:",  # "r|" would copy its whole buffer for each header
-            tarinfo=Member,
-            encoding="utf-8",
-            errors="surrogateescape",
-        ) as archive:
+        with ArchiveReader(stream) as archive:
             for member in archive:
                 unpacker.add(archive, member)
-                archive.members = []  # type: ignore[attr-defined]  # tarfile keeps them all
     except tarfile.TarError as error:
         raise Refused(f"it is not a valid tar archive: {error}") from error
     stream.finish()

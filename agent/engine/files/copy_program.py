@@ -12,11 +12,9 @@ unmounted elsewhere. The last line is a JSON object: `{}`, or `{"stat": ...}`, o
 of an error in `shoal.model.errors` and its message as `{"error": ..., "message": ...}`.
 """
 
-import bz2  # noqa: F401 - tarfile would import it later, which fails after the chroot
 import contextlib
 import errno
 import json
-import lzma  # noqa: F401
 import os
 import posixpath
 import shutil
@@ -24,21 +22,22 @@ import stat
 import sys
 import tarfile
 import tempfile
-import zlib
 from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Final, NoReturn
 
 from agent.disk import layer_format, overlay_attributes
 from agent.disk.confinement import confine
+from agent.engine.files.compressed_input import decompressed
 from agent.engine.files.in_place import InPlace, NotReplaceable
+from agent.engine.files.links import MissingTarget, create_link
 from agent.engine.files.tree_archive import TreeArchive
 from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
 from shoal.common.tar.headers import padding, plain_file_header
-from shoal.common.tar.members import Member, Refused
+from shoal.common.tar.reader import ArchiveReader, Refused
+from shoal.common.tar.stream import ChunkStream, chunks_of
 
 _TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
-_READ_BUFFER: Final = 1 << 14  # tarfile copies it several times for each entry that it reads
 _MAX_RECURSION: Final = 10_000  # packing recurses, and a path can have 2,048 directories
 _GO_TYPE_BITS: Final = {
     stat.S_IFDIR: 1 << 31,
@@ -292,24 +291,22 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
     elif os.statvfs(".").f_flag & os.ST_RDONLY:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS))
     directories: list[tuple[str, float]] = []
-    source = open(0, "rb", closefd=False)  # noqa: SIM115 - the end of this program closes it
+    stdin = open(0, "rb", closefd=False)  # noqa: SIM115 - the end of this program closes it
+    source = ChunkStream(chunks_of(stdin))
     if not source.peek(1):
         return {}  # empty input, without even the end marker of an archive
     try:
-        with tarfile.open(
-            fileobj=source, mode="r|*", bufsize=_READ_BUFFER, tarinfo=Member
-        ) as archive:
+        with ArchiveReader(decompressed(source)) as archive:
             # `_extract` does the checks. Python 3.11.2 of Debian 12 has this as an attribute
             # only, not as an argument.
             archive.extraction_filter = _unfiltered
             for member in archive:
                 _extract(archive, member, request, in_place)
-                archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
                 if member.isdir():
                     directories.append((member.name, member.mtime))
-    except NotReplaceable as error:
+    except (NotReplaceable, MissingTarget) as error:
         raise Failure("InvalidArgument", str(error)) from error
-    except (tarfile.TarError, Refused, zlib.error, EOFError) as error:
+    except (tarfile.TarError, Refused) as error:
         raise Failure(
             "InvalidArgument",
             f"the archive is not a valid tar file: {error.__cause__ or error}",
@@ -320,7 +317,7 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
 
 
 def _extract(
-    archive: tarfile.TarFile,
+    archive: ArchiveReader,
     member: tarfile.TarInfo,
     request: dict[str, Any],
     in_place: InPlace | None,
@@ -344,11 +341,18 @@ def _extract(
     if in_place is not None and member.isreg() and not replaces_directory:
         in_place.replace_file(archive, member)
     else:
-        if name != ".":
-            _remove_replaced(name, member, keep_directories=request["no_overwrite"])
-        archive.extract(member, ".", numeric_owner=True)
+        _create(archive, member, keep_directories=request["no_overwrite"])
     if member.isreg() or member.isdir():
         _set_attributes(member)
+
+
+def _create(archive: ArchiveReader, member: tarfile.TarInfo, *, keep_directories: bool) -> None:
+    if member.name != ".":
+        _remove_replaced(member.name, member, keep_directories=keep_directories)
+    if member.islnk() or member.issym():
+        create_link(archive, member)
+    else:
+        archive.extract(member, ".", numeric_owner=True)
 
 
 def _set_attributes(member: tarfile.TarInfo) -> None:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import IO, Any
 
 from shoal.common.tar.content import write_content
+from shoal.common.tar.reader import ArchiveReader
 
 _BUFFER = 1 << 16
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL
@@ -53,6 +54,7 @@ class InPlace:
         self._hidden = frozenset(map(posixpath.realpath, hidden))
         self._mounted_names = set(map(posixpath.basename, (*self._is_writable, *self._hidden)))
         self._temporary = f".shoal-cp-{os.urandom(8).hex()}"
+        self._last_owner: tuple[str, tuple[int, int]] | None = None  # with its directory
 
     def write_if_mounted(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> bool:
         """Write into a mounted file, which cannot be replaced. Return whether it is one."""
@@ -99,15 +101,19 @@ class InPlace:
             present = os.lstat(member.name)
         except FileNotFoundError:
             if not self._same_owner:
-                member.uid, member.gid = self._owner_in(member.name.rpartition("/")[0])
+                directory = member.name.rpartition("/")[0]
+                if self._last_owner is None or self._last_owner[0] != directory:
+                    self._last_owner = directory, self._owner_in(directory)
+                member.uid, member.gid = self._last_owner[1]
             return None
+        self._last_owner = None  # the member may replace a symlink to that directory
         if not self._same_owner:
             member.uid, member.gid = present.st_uid, present.st_gid
             if member.isdir() and stat.S_ISDIR(present.st_mode):
                 member.mode = stat.S_IMODE(present.st_mode)
         return present
 
-    def replace_file(self, archive: tarfile.TarFile, member: tarfile.TarInfo) -> None:
+    def replace_file(self, archive: ArchiveReader, member: tarfile.TarInfo) -> None:
         """Write a regular file, and give it its name only once it is complete."""
         parent, slash, _ = member.name.rpartition("/")
         new = parent + slash + self._temporary

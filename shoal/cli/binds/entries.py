@@ -2,7 +2,8 @@
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import cached_property
 from pathlib import Path
 
 from msgspec import Struct
@@ -53,7 +54,20 @@ def entry_of(name: str, found: os.stat_result, link: str = "") -> Entry:
     )
 
 
-class Source(Struct, frozen=True, kw_only=True):
+def is_as_scanned(file: Entry, found: os.stat_result) -> bool:
+    """Whether `entry_of` would return the same entry for a regular file."""
+    return (
+        found.st_ctime_ns == file.ctime_ns
+        and found.st_mtime_ns == file.mtime_ns
+        and found.st_size == file.size
+        and found.st_mode == file.mode
+        and found.st_uid == file.uid
+        and found.st_gid == file.gid
+        and file.inode == ((found.st_dev, found.st_ino) if found.st_nlink > 1 else None)
+    )
+
+
+class Source(Struct, frozen=True, kw_only=True, dict=True):
     """The source of a bind.
 
     Attributes:
@@ -64,8 +78,12 @@ class Source(Struct, frozen=True, kw_only=True):
     label: str
     path: Path
 
+    @cached_property
+    def _text(self) -> str:
+        return str(self.path)
+
     def path_of(self, name: str) -> str:
-        return f"{self.path!s}/{name}" if name else str(self.path)
+        return f"{self._text}/{name}" if name else self._text
 
     def label_of(self, name: str) -> str:
         text = f"{self.label}/{name}" if name else self.label
@@ -95,3 +113,9 @@ def parents_of(name: str) -> Iterator[str]:
     while name:
         name = name.rpartition("/")[0]
         yield name
+
+
+def directories_above(names: Iterable[str]) -> set[str]:
+    """Return the `parents_of` all names."""
+    innermost = {name.rpartition("/")[0] for name in names if name}
+    return innermost.union(*map(parents_of, innermost))

@@ -12,7 +12,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from shoal.cli.binds.edits import Comparison, Edits, settings_among
-from shoal.cli.binds.entries import Entry, Source, entry_of, parents_of
+from shoal.cli.binds.entries import Entry, Source, directories_above, entry_of
 from shoal.cli.binds.git import has_history, is_env_file, tracked_files
 from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.relative_binds import leaves_project, real_source
@@ -206,8 +206,8 @@ class _Walk:
         self._size = self._entries = self._counted = 0
         self._files = scan.git_files or frozenset()
         self._excluded = {posixpath.normpath(name) for name in scan.root.excluded}
-        self._above_files = {parent for name in self._files for parent in parents_of(name)}
-        self._above_mounts = {parent for name in self._excluded for parent in parents_of(name)}
+        self._above_files = directories_above(self._files)
+        self._above_mounts = directories_above(self._excluded)
         compared = scan.edits.compared
         if scan.kind is PathKind.FILE and compared:
             compared = {""}

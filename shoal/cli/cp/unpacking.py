@@ -16,13 +16,13 @@ from shoal.cli.cp.paths import Destination, Place
 from shoal.cli.cp.written_files import WrittenFiles, written_files
 from shoal.common.error_text import escaped
 from shoal.common.tar.content import write_content
-from shoal.common.tar.members import Member, Refused
+from shoal.common.tar.reader import ArchiveReader, Refused
+from shoal.common.tar.stream import ChunkStream, chunks_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _NEW_FILE = os.O_WRONLY | os.O_CREAT | os.O_EXCL
 _PERMISSIONS = 0o777
-_BUFFER = 1 << 14  # small, because tarfile copies all of it for each header
 
 
 def unpack(
@@ -39,11 +39,12 @@ def unpack(
     directory, parts = destination.path, list[str]()
     try:
         with (
-            tarfile.open(fileobj=stream, mode="r|", bufsize=_BUFFER, tarinfo=Member) as archive,
+            ArchiveReader(ChunkStream(chunks_of(stream))) as archive,
             written_files() as written,
             ExitStack() as stack,
         ):
-            if (member := archive.next()) is None:
+            members = iter(archive)
+            if (member := next(members, None)) is None:
                 raise InvalidArgument(f"{source} is not a file or a directory")
             if member.isdev():
                 raise InvalidArgument(f"{source} is a device or a named pipe")
@@ -57,8 +58,7 @@ def unpack(
                     skip(member.name)
                 else:
                     tree.write(parts, member, archive)
-                archive.members = []  # type: ignore[attr-defined]  # else all stay in memory
-                member = archive.next()
+                member = next(members, None)
             tree.finish()
     except OSError as error:
         path = posixpath.join(directory, *parts)
@@ -116,9 +116,7 @@ class _Tree:
         finally:
             os.close(directory)
 
-    def write(
-        self, parts: list[str], member: tarfile.TarInfo, archive: tarfile.TarFile
-    ) -> None:
+    def write(self, parts: list[str], member: tarfile.TarInfo, archive: ArchiveReader) -> None:
         if not parts and member.isdir():
             return
         *parents, name = parts
@@ -133,15 +131,14 @@ class _Tree:
             os.close(os.open(name, _DIRECTORY, dir_fd=parent))
 
     def _replace(
-        self, parent: int, name: str, member: tarfile.TarInfo, archive: tarfile.TarFile
+        self, parent: int, name: str, member: tarfile.TarInfo, archive: ArchiveReader
     ) -> None:
         """Replace a file only once the new one is complete."""
-        with suppress(FileNotFoundError):
-            if self._written.has_file(os.lstat(name, dir_fd=parent)):
-                raise FailedPrecondition(
-                    f"{escaped(member.name)} would replace another file of this copy, as on a"
-                    " disk that ignores case. Use - as the destination to get a tar archive"
-                )
+        if self._is_written(name, parent):
+            raise FailedPrecondition(
+                f"{escaped(member.name)} would replace another file of this copy, as on a"
+                " disk that ignores case. Use - as the destination to get a tar archive"
+            )
         new = self._temporary
         try:
             if member.issym():
@@ -161,6 +158,12 @@ class _Tree:
                 os.unlink(new, dir_fd=parent)
             raise
         self._written.add_file(os.lstat(name, dir_fd=parent))
+
+    def _is_written(self, name: str, parent: int) -> bool:
+        try:
+            return self._written.has_file(os.lstat(name, dir_fd=parent))
+        except FileNotFoundError:
+            return False
 
     def _link(self, existing: str, name: str, parent: int) -> None:
         *parents, first = self.parts_of(existing)

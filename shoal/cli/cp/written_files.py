@@ -16,6 +16,8 @@ PRAGMA journal_mode = OFF;
 CREATE TABLE files (identity TEXT PRIMARY KEY) WITHOUT ROWID;
 CREATE TABLE directories (path BLOB, mode INTEGER, mtime REAL);
 """
+_BATCH = 128
+_INSERT_BATCH = "INSERT OR IGNORE INTO files VALUES " + ",".join(["(?)"] * _BATCH)  # noqa: S608 - constant
 
 
 class WrittenFiles:
@@ -23,13 +25,19 @@ class WrittenFiles:
 
     def __init__(self, database: "sqlite3.Connection") -> None:
         self._database = database
+        self._latest: set[str] = set()  # SQLite inserts a batch in half the time
 
     def add_file(self, file: os.stat_result) -> None:
-        self._database.execute("INSERT OR IGNORE INTO files VALUES (?)", (_identity(file),))
+        self._latest.add(_identity(file))
+        if len(self._latest) >= _BATCH:
+            self._database.execute(_INSERT_BATCH, [*self._latest])
+            self._latest.clear()
 
     def has_file(self, file: os.stat_result) -> bool:
+        if (identity := _identity(file)) in self._latest:
+            return True
         query = "SELECT 1 FROM files WHERE identity = ?"
-        return self._database.execute(query, (_identity(file),)).fetchone() is not None
+        return self._database.execute(query, (identity,)).fetchone() is not None
 
     def add_directory(self, parts: list[str], mode: int, mtime: float) -> None:
         row = os.fsencode("/".join(parts)), mode, float(mtime)

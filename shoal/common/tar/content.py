@@ -5,12 +5,14 @@ import tarfile
 from collections.abc import Callable
 from typing import Final
 
+from shoal.common.tar.reader import ArchiveReader
+
 _CHUNK: Final = 1 << 16
 _HOLE: Final = bytes(_CHUNK)
 
 
 def write_content(
-    archive: tarfile.TarFile,
+    archive: ArchiveReader,
     member: tarfile.TarInfo,
     file: int,
     count: Callable[[int], None] = lambda size: None,
@@ -19,8 +21,8 @@ def write_content(
 
     Most archives do not say where a file had holes, so each long run of zeros becomes one.
     """
-    content, done = archive.extractfile(member), 0
-    while content is not None and done < member.size:
+    content, done = archive.content(member), 0
+    while done < member.size:
         if not (data := content.read(min(member.size - done, _CHUNK))):
             raise tarfile.ReadError("unexpected end of data")
         if data != _HOLE:

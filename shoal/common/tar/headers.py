@@ -4,7 +4,9 @@ import os
 import stat
 import struct
 import tarfile
+import zlib
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final
 
 END_OF_ARCHIVE: Final = bytes(2 * tarfile.BLOCKSIZE)
@@ -36,39 +38,55 @@ def entry_header(
     `link` is the target of a symlink, or an earlier name of a regular file. Unless it
     `has_owner`, the entry belongs to root. `records` are further PAX records.
     """
-    kind, extended = _TYPES[stat.S_IFMT(status.st_mode)], dict(records or ())
+    owner = (status.st_uid, status.st_gid) if has_owner else (0, 0)
+    facts = (status.st_mode, *owner, status.st_size, status.st_mtime_ns)
+    return header(name, facts, link, status.st_rdev, records)
+
+
+def header(
+    name: str,
+    facts: tuple[int, int, int, int, int],
+    link: str = "",
+    device: int = 0,
+    records: Mapping[bytes, bytes] | None = None,
+) -> bytes:
+    """Like `entry_header`; `facts` are mode with file type, uid, gid, size and time in ns."""
+    mode, uid, gid, size, time = facts
+    kind = _TYPES[stat.S_IFMT(mode)]
+    extended = b"".join(map(_record, records, records.values())) if records else b""
+    target = device_numbers = b""
     if kind == tarfile.REGTYPE and link:
         kind = tarfile.LNKTYPE
-    if kind == tarfile.DIRTYPE and not name.endswith("/"):
-        name += "/"
-    uid, gid = (status.st_uid, status.st_gid) if has_owner else (0, 0)
-    numbers = (
-        stat.S_IMODE(status.st_mode),
-        _number(b"uid", uid, _ID_LIMIT, extended),
-        _number(b"gid", gid, _ID_LIMIT, extended),
-        _number(b"size", status.st_size * (kind == tarfile.REGTYPE), _NUMBER_LIMIT, extended),
-        _seconds(status.st_mtime_ns, extended),
-    )
-    device = b""
-    if kind in (tarfile.CHRTYPE, tarfile.BLKTYPE):
-        device = b"%07o\0%07o\0" % (os.major(status.st_rdev), os.minor(status.st_rdev))
-    path, target = _text(b"path", name, extended), _text(b"linkpath", link, extended)
-    block = _block(path, numbers, kind, target, device)
+    if kind != tarfile.REGTYPE:
+        size = 0
+        if kind == tarfile.DIRTYPE and not name.endswith("/"):
+            name += "/"
+        elif kind in (tarfile.CHRTYPE, tarfile.BLKTYPE):
+            device_numbers = b"%07o\0%07o\0" % (os.major(device), os.minor(device))
+    if uid >= _ID_LIMIT:
+        extended, uid = extended + _record(b"uid", b"%d" % uid), 0
+    if gid >= _ID_LIMIT:
+        extended, gid = extended + _record(b"gid", b"%d" % gid), 0
+    if size >= _NUMBER_LIMIT:
+        extended, size = extended + _record(b"size", b"%d" % size), 0
+    seconds, fraction = divmod(abs(time), 10**9)
+    time_fits = time >= 0 and seconds < _NUMBER_LIMIT
+    if fraction or not time_fits:
+        extended += _record(b"mtime", b"%b%d.%09d" % (b"-" * (time < 0), seconds, fraction))
+    path, path_record = _text(b"path", name)
+    extended += path_record
+    if link:
+        target, link_record = _text(b"linkpath", link)
+        extended += link_record
+    numbers = (stat.S_IMODE(mode), uid, gid, size, seconds if time_fits else 0)
+    block = _block(path, numbers, kind, target, device_numbers)
     return _extension(extended) + block if extended else block
 
 
 def plain_file_header(name: str, mode: int, uid: int, gid: int, size: int, time: int) -> bytes:
     """Return a regular file's header as `tarfile` does; nothing if it needs PAX records."""
-    if not (
-        name.isascii()
-        and len(name) <= tarfile.LENGTH_NAME
-        and max(uid, gid) < _ID_LIMIT
-        and size < _NUMBER_LIMIT
-        and 0 <= time < _NUMBER_LIMIT
-    ):
-        return b""
-    numbers = (stat.S_IMODE(mode), uid, gid, size, time)
-    return _block(name.encode(), numbers, tarfile.REGTYPE, b"", b"")
+    blocks = header(name, (stat.S_IFREG | stat.S_IMODE(mode), uid, gid, size, time * 10**9))
+    return blocks if len(blocks) == tarfile.BLOCKSIZE else b""
 
 
 def padding(size: int) -> bytes:
@@ -76,36 +94,25 @@ def padding(size: int) -> bytes:
     return bytes(-size % tarfile.BLOCKSIZE)
 
 
-def _number(key: bytes, number: int, limit: int, extended: dict[bytes, bytes]) -> int:
-    if number < limit:
-        return number
-    extended[key] = b"%d" % number
-    return 0
-
-
-def _seconds(nanoseconds: int, extended: dict[bytes, bytes]) -> int:
-    seconds, fraction = divmod(abs(nanoseconds), 10**9)
-    fits = nanoseconds >= 0 and seconds < _NUMBER_LIMIT
-    if fraction or not fits:
-        extended[b"mtime"] = b"%b%d.%09d" % (b"-" * (nanoseconds < 0), seconds, fraction)
-    return seconds if fits else 0
-
-
-def _text(key: bytes, text: str, extended: dict[bytes, bytes]) -> bytes:
+def _text(key: bytes, text: str) -> tuple[bytes, bytes]:
+    """Return a field of the header, and the record that it needs, if any."""
     if len(text) <= tarfile.LENGTH_NAME and text.isascii():
-        return text.encode()
-    extended[key] = os.fsencode(text)
-    return text.encode("ascii", "replace")[: tarfile.LENGTH_NAME]
+        return text.encode(), b""
+    field = text.encode("ascii", "replace")[: tarfile.LENGTH_NAME]
+    return field, _record(key, os.fsencode(text))
 
 
-def _extension(extended: Mapping[bytes, bytes]) -> bytes:
-    content = b"".join([_record(key, value) for key, value in extended.items()])
+def _extension(records: bytes) -> bytes:
     try:
-        content.decode()
+        records.decode()
     except UnicodeDecodeError:
-        content = _record(b"hdrcharset", b"BINARY") + content
-    block = _block(b"././@PaxHeader", (0, 0, 0, len(content), 0), tarfile.XHDTYPE, b"", b"")
-    return block + content + padding(len(content))
+        records = _record(b"hdrcharset", b"BINARY") + records
+    return _extension_block(len(records)) + records + padding(len(records))
+
+
+@lru_cache(maxsize=256)
+def _extension_block(size: int) -> bytes:
+    return _block(b"././@PaxHeader", (0, 0, 0, size, 0), tarfile.XHDTYPE, b"", b"")
 
 
 def _record(key: bytes, value: bytes) -> bytes:
@@ -120,5 +127,7 @@ def _block(
 ) -> bytes:
     """`numbers` are mode, uid, gid, size and time."""
     fields = b"%07o\0%07o\0%07o\0%011o\0%011o\0" % numbers
-    checksum = b"%06o\0 " % (sum(name + fields + kind + link + device) + _CONSTANT_SUM)
+    # The low half of an Adler-32 is the sum of the bytes, modulo more than these can reach.
+    total = zlib.adler32(name + fields + kind + link + device, _CONSTANT_SUM) & 0xFFFF
+    checksum = b"%06o\0 " % total
     return _BLOCK.pack(name, fields, checksum, kind, link, tarfile.POSIX_MAGIC, device)

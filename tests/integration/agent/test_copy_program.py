@@ -1,7 +1,10 @@
 """The node's side of `docker cp` and `shoal cp`."""
 
+import bz2
+import gzip
 import io
 import json
+import lzma
 import os
 import stat
 import subprocess
@@ -213,3 +216,46 @@ def test_pack_has_each_kind_of_file(tmp_path, name, top):
         (f"{top}d/c", tarfile.SYMTYPE, "a", 0),
         (f"{top}d/pipe", tarfile.FIFOTYPE, "", 0),
     ]
+
+
+def linked_archive(link, target):
+    member = tarfile.TarInfo(link)
+    member.type, member.linkname = tarfile.LNKTYPE, target
+    return archive_of({"a": "text"})[:-1024] + member.tobuf() + archive_of({"last": "more"})
+
+
+@pytest.mark.parametrize("in_place", [True, False], ids=["shoal cp", "docker cp"])
+def test_hard_link_into_a_volume_becomes_a_copy_and_later_files_arrive(tmp_path, in_place):
+    write_files(tmp_path, {"root/data/hidden": "", "volume/old": ""})
+    mounts = [{"source": str(tmp_path / "volume"), "destination": "/data", "rw": True}]
+    request = {"path": "/", "mounts": mounts, "no_overwrite": True, "in_place": in_place}
+    process = start(tmp_path / "root", do="unpack", **request)
+    assert finish(process, linked_archive("data/b", "a"))[1] == {}
+    assert (tmp_path / "volume/b").read_text() == "text"
+    assert (tmp_path / "volume/b").stat().st_mode & 0o7777 == 0o644
+    assert (tmp_path / "root/last").read_text() == "more"
+
+
+def test_hard_link_to_a_missing_file_is_refused(tmp_path):
+    process = start(tmp_path, do="unpack", path="/", no_overwrite=True)
+    _, outcome = finish(process, linked_archive("b", "missing"))
+    assert outcome["message"] == "the hard link 'b' points to 'missing', which does not exist"
+
+
+@pytest.mark.parametrize("module", [gzip, bz2, lzma], ids=["gzip", "bzip2", "xz"])
+def test_compressed_archive_is_unpacked_unless_it_is_cut_off(tmp_path, module):
+    text = os.urandom(100_000).hex()
+    data = module.compress(archive_of({"a": text}))
+    request = {"do": "unpack", "path": "/", "no_overwrite": True}
+    assert finish(start(tmp_path, **request), data)[1] == {}
+    assert (tmp_path / "a").read_text() == text
+    _, outcome = finish(start(tmp_path, **request), data[: len(data) // 2])
+    assert "not a valid tar file" in outcome["message"]
+
+
+def test_symlink_that_cannot_be_created_fails_the_copy(tmp_path):
+    member = tarfile.TarInfo("link")
+    member.type, member.linkname = tarfile.SYMTYPE, "t" * 5000
+    process = start(tmp_path, do="unpack", path="/", no_overwrite=True)
+    _, outcome = finish(process, member.tobuf() + archive_of({"last": "more"}))
+    assert "too long" in outcome.get("message", "")

@@ -1,6 +1,5 @@
 """tarfile and GNU tar read the headers of a copy as they were meant."""
 
-import io
 import os
 import stat
 import subprocess
@@ -10,7 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.common.tar.headers import entry_header, plain_file_header
-from shoal.common.tar.members import Member
+from shoal.common.tar.reader import ArchiveReader
+from shoal.common.tar.stream import ChunkStream
 
 
 def status(kind=stat.S_IFREG, **changes):
@@ -19,8 +19,13 @@ def status(kind=stat.S_IFREG, **changes):
 
 
 def read(header: bytes) -> tarfile.TarInfo:
-    with tarfile.open(fileobj=io.BytesIO(header), mode="r|", tarinfo=Member) as archive:
-        return archive.next()
+    """Read a header with both parsers: only the first member is left to tarfile."""
+    first = next(iter(ArchiveReader(ChunkStream(iter([header])))))
+    members = iter(ArchiveReader(ChunkStream(iter([tarfile.TarInfo("a").tobuf(), header]))))
+    next(members)
+    second = next(members)
+    assert second.get_info() | {"chksum": 0} == first.get_info() | {"chksum": 0}
+    return second
 
 
 @pytest.mark.parametrize("start", ["", "é\n", os.fsdecode(b"\xff")])
