@@ -14,10 +14,19 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.volumes.progress import Progress
-from agent.volumes.seeding.entries import ROOT, Entry, Kind, child_of, is_directory, parent_of
+from agent.volumes.seeding.entries import (
+    ROOT,
+    Entry,
+    Kind,
+    child_of,
+    is_directory,
+    parent_of,
+    with_parents,
+)
 
 _CHUNK = 1 << 20
 _BLOCK = 4096
+_READ = os.O_RDONLY | os.O_NOATIME  # or each read would cost a write
 _KINDS = {stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFREG: Kind.FILE, stat.S_IFLNK: Kind.SYMLINK}
 
 
@@ -61,21 +70,26 @@ class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _exists_without_symlinks(root: Path, path: str) -> bool:
-    parent = root / parent_of(path)
-    return os.path.lexists(root / path) and parent.resolve() == root.resolve() / parent_of(path)
+    parents = filter(None, with_parents(parent_of(path)))
+    return os.path.lexists(f"{root}/{path}") and not any(
+        os.path.islink(f"{root}/{parent}") for parent in parents
+    )
 
 
 def list_seed(directories: SeedDirectories, progress: Progress) -> dict[str, Entry]:
     """Return all entries with their digests."""
     entries = {}
-    for path, source, _, entry in directories.walk():
+    for path, source, status, entry in directories.walk():
         progress.advance(files=1)
         digest = b""
         if entry.kind is Kind.SYMLINK:
             digest = link_digest(os.readlink(source))
         elif entry.kind is Kind.FILE:
-            with open(source, "rb", buffering=0) as file:
-                digest = read_content(file.fileno(), progress)
+            file = os.open(source, _READ)
+            try:
+                digest = _read(file, status, progress, None)
+            finally:
+                os.close(file)
         entries[path] = replace(entry, digest=digest)
     return entries
 
@@ -155,7 +169,7 @@ def copy_entry(
 def _copy_file(
     source: str, status: os.stat_result, target: str, entry: Entry, progress: Progress
 ) -> bytes:
-    file = os.open(source, os.O_RDONLY | os.O_NOATIME)  # or each read would cost a write
+    file = os.open(source, _READ)
     try:
         copy = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:

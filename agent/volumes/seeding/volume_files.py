@@ -105,12 +105,22 @@ def inspect(
         return entry
     candidates = [e for e in expected if e and e.kind is Kind.FILE and e.size == entry.size]
     for candidate in candidates:
-        if candidate.stamp == (status.st_ino, status.st_ctime_ns):
-            return replace(entry, digest=candidate.digest, stamp=candidate.stamp)
+        if (known := _as_stamped(status, candidate)) is not None:
+            return known
     if entry.size and not (candidates and may_read):
         return entry
     with closing_descriptor(reopen(held, os.O_RDONLY)) as file:
         return replace(entry, digest=read_content(file, progress), stamp=stamp)
+
+
+def _as_stamped(status: os.stat_result, expected: Entry) -> Entry | None:
+    """Describe a file that has not changed since the digest of `expected` was verified."""
+    if expected.stamp != (status.st_ino, status.st_ctime_ns):
+        return None
+    entry = entry_of(status)
+    if not (entry.kind is expected.kind is Kind.FILE and entry.size == expected.size):
+        return None
+    return replace(entry, digest=expected.digest, stamp=expected.stamp)
 
 
 def scan(root: Path, record: Record, seed: Entries, progress: Progress) -> dict[str, Entry]:
@@ -182,6 +192,14 @@ class _Scan:
     def _read_entry(self, path: str, directory: int, name: str) -> None:
         self._progress.advance(files=1)
         seeded, entry = self._record.files.get(path), self._seed.get(path)
+        if seeded is not None and seeded.stamp is not None:
+            try:
+                known = _as_stamped(os.lstat(name, dir_fd=directory), seeded)
+            except FileNotFoundError:
+                return
+            if known is not None:
+                self._found[path] = known
+                return
         is_data = seeded is not None and not seeded.is_tracked and entry is None
         may_read = seeded is None or not is_data or seeded.size <= self._budget
         expected = (seeded, self._record.pending.get(path), entry)
