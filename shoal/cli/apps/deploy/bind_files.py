@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from shoal.cli.apps.deploy.bind_file_notices import scan_notices
 from shoal.cli.apps.progress.display import Display
 from shoal.cli.binds.archive import Archive, Ownership
+from shoal.cli.binds.digest_cache import CachedDigest
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
 from shoal.cli.binds.git import has_uncommitted_changes
@@ -162,9 +163,17 @@ class BindFiles:
             self._show_total(scan, "Unchanged" if is_known else "Read")
 
     async def _hashed(self, part: _Part) -> Content:
+        """Read the files, unless the cluster has the digest that they had at the last read."""
+        cached = await asyncio.to_thread(
+            CachedDigest, part.scan.source, part.role.name, part.entries, part.ownership
+        )
+        digest = await asyncio.to_thread(cached.load)
+        if digest is not None and digest in part.scan.root.known:
+            return replace(part.content, digest=digest)
         archive = part.archive()
         async for _ in self._chunks(part, archive, is_upload=False):
             pass
+        await asyncio.to_thread(cached.save, archive.digest)
         return replace(part.content, digest=archive.digest)
 
     def _parts_of(self, scan: Scan) -> Iterator[_Part]:
