@@ -24,16 +24,24 @@ def shown_test() -> Callable[[], None]:
     return test
 
 
-def source_with_shown_diff() -> str:
+def use_code(monkeypatch, *, with_diff: bool) -> None:
+    """Run `result_of` with or without the shown diff.
+
+    The reader runs these tests too, in `make check`, after applying the diff.
+    """
     _, header, _, *lines = block("diff").splitlines(keepends=True)
-    source = (ROOT / header.removeprefix("+++ b/").strip()).read_text()
     before = "".join(line[1:] for line in lines if not line.startswith("+"))
     after = "".join(line[1:] for line in lines if not line.startswith("-"))
-    assert source.count(before) == 1, "the diff in CONTRIBUTING.md no longer fits the code"
-    return source.replace(before, after)
+    source = (ROOT / header.removeprefix("+++ b/").strip()).read_text().replace(after, before)
+    if source.count(before) != 1:
+        pytest.fail("the diff in CONTRIBUTING.md no longer fits the code; update its exercise")
+    names: dict = {}
+    exec(source.replace(before, after) if with_diff else source, names)
+    monkeypatch.setattr(results.result_of, "__code__", names["result_of"].__code__)
 
 
-def test_shown_test_fails_with_the_shown_summary():
+def test_shown_test_fails_with_the_shown_summary(monkeypatch):
+    use_code(monkeypatch, with_diff=False)
     expected, actual = re.findall(r"^E +[-+] (.*)$", block("text"), re.MULTILINE)
     with pytest.raises(AssertionError) as failure:
         shown_test()()
@@ -42,9 +50,7 @@ def test_shown_test_fails_with_the_shown_summary():
 
 
 def test_shown_test_passes_with_the_shown_diff(monkeypatch):
-    changed: dict = {}
-    exec(source_with_shown_diff(), changed)
-    monkeypatch.setattr(results.result_of, "__code__", changed["result_of"].__code__)
+    use_code(monkeypatch, with_diff=True)
     shown_test()()
 
 
