@@ -216,6 +216,26 @@ async def test_leveldb_is_saved_with_the_tables_that_its_manifest_names(app: App
     assert app.saved_text("store/2.ldb") == "rows"
 
 
+async def test_lucene_index_is_saved_with_the_segments_that_its_commit_names(app: App) -> None:
+    def commit() -> None:
+        app.count += 1
+        (app.volume / f"store/_{app.count}.cfs").write_text("documents")
+        (app.volume / "store/pending").write_text(f"_{app.count}.cfs")
+        (app.volume / "store/pending").rename(app.volume / f"store/segments_{app.count}")
+        for name in (f"segments_{app.count - 1}", f"_{app.count - 1}.cfs"):
+            (app.volume / "store" / name).unlink(missing_ok=True)
+
+    commit()
+    await asyncio.sleep(0.03)
+    assert not (await app.read()).doubt
+    assert app.pauses == 0
+    assert (await app.read(commit)).may_repeat
+    commit()  # the file that has spoiled the first read is gone
+    assert not (await app.read(commit)).doubt
+    assert [path.name for path in app.saved.glob("store/segments_*")] == ["segments_3"]
+    assert app.saved_text("store/_3.cfs") == "documents"
+
+
 async def test_file_of_the_store_that_vanishes_before_the_view_spoils_the_read(app) -> None:
     app.step = app.commit
     read = await app.read((app.volume / "store/old").unlink)

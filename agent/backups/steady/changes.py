@@ -26,9 +26,10 @@ from shoal.common.linux import libc
 CLOCK_LAG_NS = 20_000_000
 """The kernel stamps files with a coarse clock."""
 _MAX_WATCHED = 2000
-_MANIFEST = re.compile(r"MANIFEST-\d{6,}")
-"""LevelDB, RocksDB and Pebble append to this file which of their tables exist. It fits only the
-tables of the same instant, so each change of it counts as a rewrite."""
+_MANIFEST = re.compile(r"MANIFEST-\d{6,}|segments_[0-9a-z]+")
+"""The file that says which other files a store has. LevelDB, RocksDB and Pebble append to it,
+and Lucene writes a new one at each commit. It fits only the files of the same instant, so each
+change of it counts as a rewrite."""
 Skip = Callable[[str], bool]
 """Whether a path is saved in another way, such as a dump."""
 
