@@ -13,7 +13,7 @@ from manager.store.tables import tables_of
 from shoal import __version__
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_sees
+from shoal.common.engine_http.callers import caller_sees, current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.api.apps.deploys import API_VERSION, ApiVersions, AppStatus
 from shoal.model.api.routes import shoal_routes
@@ -73,4 +73,5 @@ class AppListHandlers:
     @handles(shoal_routes.APP_ROLLOUT)
     async def rollout(self, call: Call) -> web.StreamResponse:
         operations = await self._backend.read(call)
-        return call.json(rollout_status(operations.memory, call.parts["app"]))
+        app, is_viewer = call.parts["app"], current_caller().is_viewer
+        return call.json(rollout_status(operations.memory, app, is_viewer=is_viewer))

@@ -1,18 +1,21 @@
 """Builds the API's view of an app's stored rollout. Pure."""
 
+from msgspec.structs import replace
+
+from manager.apps.history.git_deploys import HIDDEN, is_from_git
 from manager.state.view import View
 from shoal.model.api.apps.rollouts import RolloutStatus, RolloutStep
 from shoal.model.rollouts import AppRollout
 
 
-def rollout_status(view: View, app: str) -> RolloutStatus:
+def rollout_status(view: View, app: str, *, is_viewer: bool) -> RolloutStatus:
     if (rollout := view.keyed(AppRollout, app)) is None:
         return RolloutStatus()
     if rollout.result is None:
         state = "held" if rollout.is_held else "running"
     else:
         state = "succeeded" if rollout.result.succeeded else "failed"
-    return RolloutStatus(
+    status = RolloutStatus(
         version=rollout.app_version,
         state=state,
         summary=rollout.result.summary if rollout.result else "",
@@ -27,4 +30,13 @@ def rollout_status(view: View, app: str) -> RolloutStatus:
             )
             for step in rollout.services.values()
         ),
+    )
+    return _without_reasons(status) if is_viewer and is_from_git(rollout.caller) else status
+
+
+def _without_reasons(status: RolloutStatus) -> RolloutStatus:
+    return replace(
+        status,
+        summary=f"the reason is {HIDDEN}" if status.state == "failed" else status.summary,
+        steps=tuple(replace(step, message="", outcome="") for step in status.steps),
     )

@@ -10,11 +10,14 @@ from manager.monitoring.alerts.rules import alert_of
 from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
+from shoal.model.api.apps.rollouts import RolloutStatus
 from shoal.model.api.routes.history_routes import SERVICE_OUTPUT
+from shoal.model.api.routes.shoal_routes import APP_ROLLOUT
 from shoal.model.changes import Create
 from shoal.model.git.jobs import Failed
 from shoal.model.objects import ContainerStatus
 from tests.doubles.git_jobs import person
+from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.apps.canary_cluster import LOG_LINE
 from tests.unit.manager.automation.git.git_cluster import GitCluster, deployed, with_git
 
@@ -118,3 +121,23 @@ async def test_viewer_learns_that_a_build_has_failed_but_not_why(cluster: GitClu
         for answer in map(str, answers):
             assert ("private-step" in answer) is not caller.is_viewer
             assert ("hidden from viewers" in answer) is caller.is_viewer
+
+
+@with_git
+async def test_viewer_learns_that_a_rollout_has_failed_but_not_why(cluster: GitCluster):
+    await deployed(cluster, Refresh="@hourly")
+    cluster.push("crash")
+    assert (await cluster.result()).state == "failed"
+
+    async def rollout(caller) -> RolloutStatus:
+        (answer,) = await cluster.send("GET", APP_ROLLOUT.path(app="shop"), caller=caller)
+        return msgspec.json.decode(answer, type=RolloutStatus)
+
+    hidden = await rollout(VIEWER)
+    assert [(step.phase, step.message, step.outcome) for step in hidden.steps] == [
+        ("failed", "", "")
+    ]
+    assert (hidden.state, "hidden from viewers" in hidden.summary) == ("failed", True)
+    assert (await rollout(person("dan", "deployer"))).steps[0].message
+    await cluster.shop.deploy(project(web="crash"))
+    assert (await rollout(VIEWER)).steps[0].message
