@@ -189,7 +189,10 @@ class AppRemover:
         await operations.writer.write(partial(self._history_deletion, volumes))
         while batch := await operations.writer.write(self._service_deletion):
             removed.update(batch)
-        for item in self._removable(volumes):
+        # Networks come last: a full store refuses to mark them, and the others free room.
+        for item in sorted(
+            self._removable(volumes), key=lambda item: isinstance(item, Network)
+        ):
             if isinstance(item, Network):
                 await operations.networks.remove_if_unused(item.id)
             else:

@@ -263,14 +263,19 @@ def test_removal_that_leaves_no_data_leaves_no_images(had_data: bool) -> None:
 
 
 @simulated
-async def test_full_store_does_not_prevent_removing_the_services(shop: AppCluster) -> None:
-    await shop.deploy(app())
+async def test_full_store_does_not_prevent_removing_services_and_configs(
+    shop: AppCluster,
+) -> None:
+    web = {"image": "web:1", "configs": [{"source": "large"}]}
+    await shop.deploy(app(web=web) | {"configs": {"large": {"content": "text"}}})
+    assert list(shop.memory.configs())
     shop.manager.etcd.files.quota = 1
     with pytest.raises(NoSpace):
         await shop.manager.etcd.client().txn((), (Put(b"large", b"x"),))
     with pytest.raises(Unavailable, match="store is full"):  # the network's removal needs room
         await shop.remover.remove()
     assert not shop.memory.services_of_app(APP)
+    assert not list(shop.memory.configs())
 
 
 @simulated
