@@ -2,9 +2,11 @@
 
 from msgspec.structs import replace
 
-from manager.apps.history.git_deploys import HIDDEN, is_from_git
+from manager.apps.history.failures import is_git_version
+from manager.apps.history.git_deploys import HIDDEN
 from manager.state.view import View
 from shoal.model.api.apps.rollouts import RolloutStatus, RolloutStep
+from shoal.model.apps.versions import AppVersion
 from shoal.model.rollouts import AppRollout
 
 
@@ -31,7 +33,9 @@ def rollout_status(view: View, app: str, *, is_viewer: bool) -> RolloutStatus:
             for step in rollout.services.values()
         ),
     )
-    return _without_reasons(status) if is_viewer and is_from_git(rollout.caller) else status
+    version = view.keyed(AppVersion, f"{app}/{rollout.app_version}")
+    is_hidden = is_viewer and version is not None and is_git_version(view, version)
+    return _without_reasons(status) if is_hidden else status
 
 
 def _without_reasons(status: RolloutStatus) -> RolloutStatus:

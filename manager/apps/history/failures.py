@@ -47,6 +47,12 @@ def failure_of(view: View, version: AppVersion) -> VersionFailure | None:
     return record if is_same else None
 
 
+def is_git_version(view: View, version: AppVersion) -> bool:
+    """Whether a git source has deployed the version, so that viewers get no reasons."""
+    note = note_of(view, version)
+    return note is not None and note.person.startswith(TOKEN_PREFIX)
+
+
 def new_failure(
     view: View,
     version: AppVersion,
@@ -55,7 +61,6 @@ def new_failure(
     now: datetime,
 ) -> VersionFailure:
     """Return a record that has yet to pass `masked_and_bounded`."""
-    note = note_of(view, version)
     return VersionFailure(
         id=VersionFailure.id_for(f"{version.app}/{version.number}"),
         created_at=_fixed_time(version),
@@ -63,7 +68,7 @@ def new_failure(
         source=version.source,
         summary=summary,
         services=tuple(services),
-        is_from_git=note is not None and note.person.startswith(TOKEN_PREFIX),
+        is_from_git=is_git_version(view, version),
         awaits_lines=bool(services),
     )
 

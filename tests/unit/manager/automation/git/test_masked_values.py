@@ -139,5 +139,5 @@ async def test_viewer_learns_that_a_rollout_has_failed_but_not_why(cluster: GitC
     ]
     assert (hidden.state, "hidden from viewers" in hidden.summary) == ("failed", True)
     assert (await rollout(person("dan", "deployer"))).steps[0].message
-    await cluster.shop.deploy(project(web="crash"))
+    await cluster.shop.deploy(project(web={"image": "crash", "command": ["other"]}))
     assert (await rollout(VIEWER)).steps[0].message
