@@ -42,7 +42,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         dest="file",
         metavar="PLACE",
         help="bring a lost cluster back from its backups: the directory or s3:// prefix of its"
-        " schedule, or one backup's file",
+        " schedule, or one backup's file. A backup from before a change of the passphrase also"
+        f" needs the earlier passphrase, from {OLD_PASSPHRASE} or a prompt",
     )
     places.add_choice_arguments(parser, "with --from")
     parser.add_argument(
@@ -56,10 +57,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="with --from: the old cluster is gone, so start backups and cron jobs at the end",
     )
     files.add_s3_arguments(parser)
-    parser.epilog = (
-        f"{parser.epilog} A backup from before a change of the passphrase also needs the"
-        f" earlier one, from {OLD_PASSPHRASE} or a prompt."
-    )
 
 
 def prepare(arguments: argparse.Namespace) -> None:
