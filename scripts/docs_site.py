@@ -21,20 +21,29 @@ Entry = dict[str, "str | list[Entry] | list[str]"]
 
 
 def navigation(docs: Path) -> Iterator[Entry]:
-    """Yield the sections of the index, with each page where it is first listed."""
+    """Yield the index's sections and subsections, with each page where it is first listed."""
     yield {"Home": _INDEX}
     listed: set[str] = set()
     for section in (docs / _INDEX).read_text().split("\n## ")[1:]:
         heading = section.partition("\n")[0]
-        links = [link for link in _PAGE_IN_LIST.findall(section) if link[1] not in listed]
-        listed.update(page for _, page in links)
-        entries: list[Entry] = [{title: page} for title, page in links]
+        own_part, *subsections = section.split("\n### ")
+        entries = _take_new_pages(own_part, listed)
+        for subsection in subsections:
+            if group := _take_new_pages(subsection, listed):
+                entries.append({subsection.partition("\n")[0]: group})
         if heading == _INTERNALS:
             for title, folder in (("Design", "design"), ("Decision records", "adr")):
                 pages = sorted(f"{folder}/{page.name}" for page in (docs / folder).glob("*.md"))
                 entries.append({title: [page for page in pages if page not in listed]})
         if entries:
             yield {heading: entries}
+
+
+def _take_new_pages(text: str, listed: set[str]) -> list[Entry]:
+    """Return the pages that `text` lists and `listed` lacks, and add them to `listed`."""
+    links = [link for link in _PAGE_IN_LIST.findall(text) if link[1] not in listed]
+    listed.update(page for _, page in links)
+    return [{title: page} for title, page in links]
 
 
 def _settings(docs: Path) -> dict[str, object]:
