@@ -2,7 +2,7 @@
 
 Each command is admitted by `TABLE`, in a transaction that writes the app's `AppOperations`.
 Its later writes depend on that record, so it cannot write a service that it has lost.
-docs/reference/apps.md prints the table.
+docs/design/rollouts.md prints the table.
 """
 
 from collections.abc import Iterator, Mapping

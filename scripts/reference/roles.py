@@ -2,9 +2,9 @@
 
 from manager.state.lifecycle.role_table import COLUMNS, TABLE
 from manager.state.lifecycle.roles import SIGNS
-from scripts.reference.markdown import REFERENCE, filled, table
+from scripts.reference.markdown import ROOT, filled, table
 
-PAGE = REFERENCE / "jobs-and-servers.md"
+PAGE = ROOT / "docs" / "design" / "jobs.md"
 
 
 def page_text() -> str:

@@ -2,7 +2,7 @@
 
 Leaving a server ended costs its owner one more command, but a seed that runs twice may damage
 data. So a service that may have finished its work does not run again by itself if it can reach
-data, also through another service. The manual prints `TABLE`.
+data, also through another service. `docs/design/jobs.md` prints `TABLE`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -22,7 +22,7 @@ from shoal.model.stored_causes import Why, parse_cause
 
 
 class Occasion(Enum):
-    """What happens to a service that has exited with 0, in the words of the manual."""
+    """What happens to a service that has exited with 0, in the words of the design page."""
 
     FIRST_EXIT = "The service has no `restart` key, and exits during its first deploy."
     LATER_EXIT = "The service has no `restart` key, and exits at any later time."

@@ -1,7 +1,8 @@
 """Decides whether a service is a job or a server. Pure.
 
 A seed and a server can look alike in a Compose file, so Shoal guesses from signs. Only `role`
-makes that guess; `role_table` says what each command does with it. The manual prints `SIGNS`.
+makes that guess; `role_table` says what each command does with it.
+`docs/design/jobs.md` prints `SIGNS`.
 """
 
 import re
@@ -60,7 +61,7 @@ class Kind(Enum):
 
 
 class Sign(Enum):
-    """The reasons for a role, in the words of the manual."""
+    """The reasons for a role, in the words of the design page."""
 
     SCHEDULE = "It has a cron schedule."
     CONVERTED = "Shoal made it a job, because all its replicas exited with 0."
@@ -69,7 +70,7 @@ class Sign(Enum):
         " it with `service_completed_successfully`."
     )
     REACHABLE = "It has a published port, a domain or another route."
-    MEMBER = "It is a [member of a cluster](clustered-software.md#members-of-a-cluster)."
+    MEMBER = "It is a [member of a cluster](../reference/clustered-software.md)."
     AWAITED_SETUP = (
         "Another service depends on it with `service_healthy`, but it may be a setup step: it"
         " has no `restart` key, and has not run for 10 minutes yet. Unlike other servers, it"

@@ -15,18 +15,18 @@ from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project,
 from tests.unit.manager.apps.rollout.test_server_errors import serve, site
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, states, stop
 
-MANUAL = Path(__file__).parents[4] / "docs/reference/apps.md"
+DESIGN = Path(__file__).parents[4] / "docs/design/rollouts.md"
 AUTOMATIC = {OperationKind.FROM_GIT, OperationKind.SCHEDULED_UPDATE}
 
 
-def test_manual_prints_the_table_of_admission() -> None:
-    manual = MANUAL.read_text()
+def test_design_page_prints_the_table_of_admission() -> None:
+    page = DESIGN.read_text()
     for activity, rules in TABLE.items():
         cells = (
             "waits" if rule is Rule.REFUSED and not AUTOMATIC.isdisjoint(kinds) else rule
             for rule, kinds in zip(rules, COLUMNS, strict=True)
         )
-        assert f"\n| {' | '.join((activity, *cells))} |\n" in manual
+        assert f"\n| {' | '.join((activity, *cells))} |\n" in page
 
 
 async def _together(*commands):
