@@ -134,6 +134,7 @@ def find_rule(policy: Policy, image: Reference | None) -> Rule:
 def scopes_of(image: Reference) -> Iterator[str]:
     """Yield all scopes that an image belongs to, the most specific first.
 
+    >>> from shoal.model.formats.image_reference import parse_reference
     >>> list(scopes_of(parse_reference("r.example:80/a/b:1")))
     ['r.example:80/a/b:1', 'r.example:80/a/b', 'r.example:80/a', 'r.example:80', '*.example']
     """
