@@ -69,6 +69,7 @@ def test_each_step_has_a_report_of_its_own(tier):
 def test_release_check_runs_all_of_ci_and_each_chosen_test():
     steps, ci = release.release_check(), [*short_tier(), *rest_tier()]
     assert steps[: len(ci)] == ci
+    assert all(step.forbids_skips for step in steps[len(ci) :])
     for path in release.CHOSEN:
         markers = [s.markers for s in steps[len(ci) :] if f"tests/{path}" in s.command]
         assert markers in _WHOLE_FILE, path

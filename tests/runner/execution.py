@@ -79,6 +79,7 @@ class _Run:
     def result(self) -> Result:
         code = self._process.returncode
         result = Result(self.step.title, code, self._seconds.result())
+        result.forbids_skips = self.step.forbids_skips
         if self._report.exists():
             result.read_report(self._report)
             if code == pytest.ExitCode.NO_TESTS_COLLECTED:

@@ -23,6 +23,8 @@ class Step:
     """It gets only the processor time that the others leave."""
     runs_alone: bool = False
     """It starts once the background steps have ended, except those of low priority."""
+    forbids_skips: bool = False
+    """Each skip makes it incomplete, even one whose reason begins with `UNSUPPORTED`."""
 
     @property
     def is_pytest(self) -> bool:

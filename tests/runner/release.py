@@ -117,8 +117,9 @@ CHOSEN = (
 
 
 def _chosen(part: str, title: str, folder: str = "") -> Step:
+    """Return the step for the chosen tests of a folder, which is by default the part's own."""
     paths = [path for path in CHOSEN if path.startswith(f"{folder or part}/")]
-    return replace(pytest_step(part, "--full", folders=paths), title=title)
+    return replace(pytest_step(part, "--full", folders=paths), title=title, forbids_skips=True)
 
 
 def release_check() -> list[Step]:

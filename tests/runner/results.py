@@ -21,6 +21,7 @@ class Result:
     """None for a step that is not pytest."""
     is_empty: bool = False
     """pytest has selected no test."""
+    forbids_skips: bool = False
     failures: list[str] = field(default_factory=list)
     skips: Counter[str] = field(default_factory=Counter)
     suites: list[ElementTree.Element] = field(default_factory=list)
@@ -39,6 +40,8 @@ class Result:
 
     @property
     def is_complete(self) -> bool:
+        if self.forbids_skips:
+            return not self.skips
         return all(reason.startswith(UNSUPPORTED) for reason in self.skips)
 
     def verdict(self) -> str:
@@ -61,6 +64,7 @@ def summarize(
         int(any(result.code for result in results)),
         seconds,
         sum(counts) if counts else None,
+        forbids_skips=any(result.forbids_skips and result.skips for result in results),
         skips=sum((result.skips for result in results), Counter()),
     )
     if left_out:

@@ -23,9 +23,9 @@ def run(tmp_path, monkeypatch):
     FAILED_SEEDS.parent.mkdir()
     FAILED_SEEDS.touch()
 
-    def run_pytest(source, *arguments):
+    def run_pytest(source, *arguments, **flags):
         Path("test_it.py").write_text(f"import pytest\nfrom tests.tools import *\n{source}")
-        step = Step("unit", "unit", ("pytest", "-p", "tests.seeds", *arguments))
+        step = Step("unit", "unit", ("pytest", "-p", "tests.seeds", *arguments), **flags)
         return run_steps([step], tmp_path, StringIO())[0]
 
     return run_pytest
@@ -45,6 +45,13 @@ def test_feature_that_the_kernel_lacks_is_named_and_allows_a_release(run):
     table, succeeded = summarize([result], 1, must_be_complete=True)
     assert "no SCTP" in table
     assert (result.verdict(), succeeded) == ("passed with skips", True)
+
+
+def test_unsupported_test_fails_a_release_if_its_step_forbids_skips(run):
+    source = "def test_a(): pass\ndef test_b(): pytest.skip(f'{UNSUPPORTED}: only for x86')"
+    table, succeeded = summarize([run(source, forbids_skips=True)], 1, must_be_complete=True)
+    assert "only for x86" in table
+    assert (table.count("INCOMPLETE"), succeeded) == (2, False)
 
 
 @pytest.mark.slow
