@@ -8,7 +8,7 @@ from enum import StrEnum
 from msgspec import Struct
 
 from shoal.model.api.node_checks.image_launch import ImageLaunch
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 from shoal.model.spec.task import ContainerSpec
 
 HOME = "/var/lib/postgresql"

@@ -13,7 +13,7 @@ from manager.state.view import View, adopted_volumes
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import mounts_in, update_rule
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 from shoal.model.objects import EPOCH, Node, Service, Task
 from shoal.model.services.task_context import context_of
 from shoal.model.services.template import expand

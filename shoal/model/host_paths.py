@@ -66,11 +66,6 @@ def host_paths(spec: ServiceSpec) -> dict[str, HostPath]:
     return found
 
 
-def is_within(path: str, directory: str) -> bool:
-    """Whether a path is the directory or lies below it."""
-    return f"{path}/".startswith(f"{directory.rstrip('/')}/")
-
-
 def api_sockets(spec: ServiceSpec) -> list[str]:
     """Return the service's bind sources that are the Engine API socket."""
     return [path for mount in mounts_in(spec) if (path := bind_source(mount)) in API_SOCKETS]

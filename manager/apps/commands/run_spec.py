@@ -6,7 +6,6 @@ import shlex
 from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import server_run
-from manager.apps.services.database_mounts import is_database_server
 from manager.apps.services.spec_entries import container_of, entry_for
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.orchestration.tasks.slots import unreachable
@@ -28,6 +27,7 @@ from shoal.model.spec.task import ContainerSpec, Placement, RestartPolicy, TaskS
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 from shoal.model.states import TaskState
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.database_mounts import is_database_server
 from shoal.model.volumes.local_volumes import volumes_of_slot
 from shoal.model.volumes.locations import VolumeClaim
 

@@ -14,7 +14,6 @@ from manager.apps.plan.placement.unpinned_data import unpinning_risks
 from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.apps.services.database_mounts import database_mounts
 from manager.apps.services.service_risks import (
     adopted_paths,
     canary_risks,
@@ -34,6 +33,7 @@ from shoal.model.objects import Service
 from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.database_mounts import database_mounts
 from shoal.model.volumes.local_volumes import may_be_same
 
 

@@ -5,9 +5,7 @@ from collections.abc import Container, Iterator, Mapping
 from shlex import quote
 from typing import NamedTuple
 
-from manager.apps.services.database_mounts import accounts_at
 from manager.apps.services.new_data import new_data, unused_data
-from manager.apps.services.password_table import InitialPassword
 from manager.apps.services.service_risks import adopted_paths
 from manager.apps.services.spec_entries import container_of
 from manager.operations.secrets_and_configs import secret_bytes
@@ -20,6 +18,8 @@ from shoal.model.ids import ConfigID, SecretID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.database_mounts import accounts_at
+from shoal.model.volumes.password_table import InitialPassword
 
 _FILE_FORMS = ("{}_FILE", "{}__FILE", "FILE__{}")
 """How images name a file with a variable's value. The official ones take the first form."""

@@ -7,13 +7,13 @@ import re
 from collections.abc import Iterator, Sequence
 from shlex import join
 
-from manager.apps.services.database_mounts import image_name
 from manager.apps.services.spec_entries import container_of
 from manager.backup.volumes.volume_users import services_using
 from manager.state.view import View
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.database_mounts import image_name
 
 _QUEUES = re.compile(
     r"(?<![a-z])(activemq|artemis|beanstalkd|dragonfly(db)?|faktory|kafka|keydb|lavinmq|nats"

@@ -18,7 +18,7 @@ from manager.state.view import View, creation_order, has_one_pinned_replica, is_
 from shoal.model.apps.files.project_binds import seed_images
 from shoal.model.container import Mount
 from shoal.model.defaults import mounts_in
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 from shoal.model.objects import Node, Service, Task
 from shoal.model.services.constraints import first_unmet, parse_all
 from shoal.model.shoal_labels import ignored_paths

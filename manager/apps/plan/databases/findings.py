@@ -6,7 +6,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 from shoal.model.ids import NodeID
 
 

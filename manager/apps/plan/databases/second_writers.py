@@ -9,12 +9,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.database_mounts import (
-    chosen_directories,
-    database_mounts,
-    image_name,
-    starts_server,
-)
 from manager.orchestration.scheduler.volume_claims import meets_constraints
 from manager.state.view import View
 from shoal.model.apps.members.label import has_member_replicas
@@ -27,6 +21,12 @@ from shoal.model.host_paths import is_spread
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.database_mounts import (
+    chosen_directories,
+    database_mounts,
+    image_name,
+    starts_server,
+)
 from shoal.model.volumes.local_volumes import is_network_filesystem, local_volumes
 from shoal.model.volumes.locations import VolumeClaim
 from shoal.model.volumes.option_changes import bound_path

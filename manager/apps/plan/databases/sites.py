@@ -13,7 +13,7 @@ from manager.orchestration.scheduler.volume_claims import is_abandoned, meets_co
 from manager.state.database_servers import Server, clean_path
 from manager.state.view import View, adopted_volumes, is_lost
 from shoal.model.defaults import mounts_in
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service
 from shoal.model.services.task_context import context_of_slot

@@ -25,7 +25,7 @@ from shoal.model.defaults import (
     protocol_of,
     update_rule,
 )
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of
 from shoal.model.objects import Service

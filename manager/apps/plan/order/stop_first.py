@@ -2,7 +2,6 @@
 
 from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.database_mounts import database_mounts
 from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.tasks.slots import slot_key_of
@@ -30,6 +29,7 @@ from shoal.model.sidecars import is_sidecar, network_owner
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateOrder
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.database_mounts import database_mounts
 
 _START_FIRST = "deploy.update_config.order: start-first"
 

@@ -21,12 +21,12 @@ from manager.orchestration.scheduler.volume_claims import can_abandon, shared_pl
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.state.view import View, adopted_volumes, has_one_pinned_replica
 from shoal.model.defaults import is_global
+from shoal.model.formats.paths import is_within
 from shoal.model.host_paths import (
     api_sockets,
     concurrent_tasks,
     has_loopback_port,
     is_spread,
-    is_within,
 )
 from shoal.model.ids import NodeID
 from shoal.model.sidecars import owner_names

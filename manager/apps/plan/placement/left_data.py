@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from manager.apps.history.versions import stored_versions
 from manager.apps.plan.placement.path_needs import PathNeed
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.database_mounts import database_mounts, image_name
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.volume_claims import is_abandoned, shared_plugins
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
@@ -24,6 +23,7 @@ from shoal.model.objects import Service
 from shoal.model.services.constraints import without_constraints
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.database_mounts import database_mounts, image_name
 from shoal.model.volumes.local_volumes import local_volumes
 from shoal.model.volumes.locations import VolumeClaim
 

@@ -16,7 +16,8 @@ from shoal.model.apps.placement import AppPlacement, PathUse
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import HostConfig
 from shoal.model.defaults import is_global
-from shoal.model.host_paths import HostPath, concurrent_tasks, host_paths, is_spread, is_within
+from shoal.model.formats.paths import is_within
+from shoal.model.host_paths import HostPath, concurrent_tasks, host_paths, is_spread
 from shoal.model.ids import NodeID
 from shoal.model.run_options import run_options, with_run_options
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.services.database_mounts import database_mounts, may_be_cache
 from manager.apps.services.service_risks import adopted_paths
 from manager.state.view import View
 from shoal.model.apps.files.project_binds import bind_path
@@ -19,6 +18,7 @@ from shoal.model.host_paths import concurrent_tasks, is_spread
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.database_mounts import database_mounts, may_be_cache
 from shoal.model.volumes.local_volumes import local_volumes, volume_mounts
 
 

@@ -16,7 +16,6 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
 from manager.apps.rollout.expected_urls import expected_of
 from manager.apps.rollout.states import Rollout, States
-from manager.apps.services.database_mounts import database_mounts
 from manager.apps.verdict.blame import blaming
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
@@ -43,6 +42,7 @@ from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, OwedUrls, Phase, StepState, Trouble
 from shoal.model.states import FailureAction
+from shoal.model.volumes.database_mounts import database_mounts
 
 ERROR_SECONDS = 2.0
 """How long all probes of a URL must fail. A canary's probes take as long to convict it."""

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from shoal.model.api.node_checks.image_launch import ImageLaunch
 from shoal.model.api.routes.shoal_routes import IMAGE_LAUNCH, POSTGRES_VERSIONS
-from shoal.model.host_paths import is_within
+from shoal.model.formats.paths import is_within
 
 HOME = "/var/lib/postgresql"
 DATA = f"{HOME}/data"

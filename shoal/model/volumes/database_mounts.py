@@ -4,16 +4,16 @@ import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator
 
-from manager.apps.services.password_table import (
+from shoal.model.formats.paths import is_within
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+from shoal.model.volumes.data_mounts import Storage, data_mounts
+from shoal.model.volumes.password_table import (
     OF_MARIADB,
     OF_MYSQL,
     OF_OTHERS,
     InitialPassword,
 )
-from manager.apps.services.spec_entries import container_of
-from shoal.model.host_paths import is_within
-from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 _SERVERS = """
     clickhouse-server cockroach elasticsearch etcd influxd keydb-server mariadbd mariadbd-safe
@@ -38,7 +38,7 @@ def is_database_server(program: str) -> bool:
 
 def starts_server(spec: ServiceSpec) -> bool:
     """Whether a database's image would run its server with this entrypoint and command."""
-    container = container_of(spec)
+    container = _container(spec)
     if not container.command and all(word.startswith("-") for word in container.args[:1]):
         return True
     return any(map(is_database_server, (*container.command[:1], *container.args[:1])))
@@ -46,7 +46,7 @@ def starts_server(spec: ServiceSpec) -> bool:
 
 def image_name(spec: ServiceSpec) -> str:
     """Return the last part of the image's repository: `redis` for `bitnami/redis:7`."""
-    return container_of(spec).image.partition("@")[0].rpartition("/")[2].partition(":")[0]
+    return _container(spec).image.partition("@")[0].rpartition("/")[2].partition(":")[0]
 
 
 def may_be_cache(spec: ServiceSpec) -> bool:
@@ -71,14 +71,14 @@ def chosen_directories(spec: ServiceSpec) -> set[str]:
 
 
 def _chosen(spec: ServiceSpec, account: InitialPassword) -> list[str]:
-    container = container_of(spec)
+    container = _container(spec)
     settings = "\n".join((" ".join((*container.command, *container.args)), *container.env))
     return re.findall(account.setting, settings) if account.setting else []
 
 
 def accounts_at(spec: ServiceSpec, paths: Collection[str]) -> Iterator[InitialPassword]:
     """Yield the accounts of the databases whose files are at these paths of the container."""
-    container = container_of(spec)
+    container = _container(spec)
     is_mariadb = "mariadb" in container.image or any(
         entry.startswith("MARIADB_") and entry.partition("=")[2] for entry in container.env
     )
@@ -92,3 +92,7 @@ def accounts_at(spec: ServiceSpec, paths: Collection[str]) -> Iterator[InitialPa
             for path in paths
         ):
             yield account
+
+
+def _container(spec: ServiceSpec) -> ContainerSpec:
+    return spec.task_template.container_spec or ContainerSpec()
