@@ -24,6 +24,7 @@ from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec, UpdateConfig
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import FailureAction, RestartCondition, UpdateOrder
+from shoal.model.volumes.database_mounts import exclusive_database_files
 from shoal.model.volumes.local_volumes import local_volumes
 
 DEFAULT_REPLICAS = 1
@@ -203,7 +204,8 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
 
     The deadline comes from the label `shoal.update.deadline`; the default is five minutes plus
     the monitor period. The order is always stop-first for a service with a fixed address, and
-    for one with local volumes unless it has the label `shoal.update.overlap`.
+    for one with local volumes or a known database's files unless it has the label
+    `shoal.update.overlap`.
     """
     config = spec.rollback_config if rollback else spec.update_config
     # Within a config, a missing parallelism is 0, which means all slots.
@@ -213,7 +215,7 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
     overlaps = shoal_labels.is_on(spec.labels, shoal_labels.OVERLAP)
     default = UpdateOrder.START_FIRST if overlaps else UpdateOrder.STOP_FIRST
     order = UpdateOrder(given.order or default)
-    if has_fixed_address(spec) or (local_volumes(spec) and not overlaps):
+    if order is UpdateOrder.START_FIRST and not _may_start_first(spec, overlaps=overlaps):
         order = UpdateOrder.STOP_FIRST
     return UpdateRule(
         parallelism=given.parallelism,
@@ -225,6 +227,12 @@ def update_rule(spec: ServiceSpec, *, rollback: bool = False) -> UpdateRule:
         deadline=deadline if deadline is not None else DEFAULT_UPDATE_DEADLINE + monitor,
         strict=deadline is not None,
     )
+
+
+def _may_start_first(spec: ServiceSpec, *, overlaps: bool) -> bool:
+    if has_fixed_address(spec):
+        return False
+    return overlaps or not (local_volumes(spec) or exclusive_database_files(spec))
 
 
 def default_update_config(order: UpdateOrder, action: FailureAction) -> UpdateConfig:

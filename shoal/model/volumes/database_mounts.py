@@ -4,6 +4,8 @@ import posixpath
 import re
 from collections.abc import Collection, Iterable, Iterator
 
+from msgspec.structs import replace
+
 from shoal.model.formats.paths import is_within
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
@@ -63,6 +65,19 @@ def database_mounts(spec: ServiceSpec, adopted: Iterable[str] = ()) -> dict[str,
         or any(is_within(path, top) for top in _OTHER_DIRECTORIES)
         or (path == "/data" and _IMAGES_WITH_DATA.fullmatch(image_name(spec)))
     }
+
+
+def exclusive_database_files(spec: ServiceSpec) -> list[Storage]:
+    """Return the files of a known database, which only one task at a time may open.
+
+    The command does not matter, because a script may start the server. The label
+    `shoal.volumes.pin=false` exempts only a cache, because a database on a share may have it
+    in order to move between nodes.
+    """
+    if not _container(spec).mounts:
+        return []
+    pinned = spec if may_be_cache(spec) else replace(spec, labels={})
+    return list(database_mounts(pinned).values())
 
 
 def chosen_directories(spec: ServiceSpec) -> set[str]:

@@ -16,6 +16,7 @@ from shoal.model.services.template import Context, expand, is_per_task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import UpdateOrder
+from shoal.model.volumes.database_mounts import exclusive_database_files
 
 _IN_MEMORY = ("ramfs", "tmpfs")
 _ON_SERVERS = (
@@ -113,15 +114,22 @@ def is_network_filesystem(filesystem: str) -> bool:
 
 
 def volume_warnings(spec: ServiceSpec) -> list[str]:
-    """Return a warning for each setting that has no effect because of a local volume."""
-    if not (volumes := local_volumes(spec)):
-        return []
+    """Return a warning for each setting that a local volume or a database's files override."""
     orders = [config.order for config in (spec.update_config, spec.rollback_config) if config]
     overlaps = shoal_labels.is_on(spec.labels, shoal_labels.OVERLAP)
+    asks_start_first = UpdateOrder.START_FIRST in orders and not overlaps
+    warnings = []
+    if asks_start_first and (files := exclusive_database_files(spec)):
+        warnings.append(
+            "the order start-first has no effect: two database servers would corrupt"
+            f" {files[0].description}, so the old task stops first. To end this warning, set"
+            " the order to stop-first"
+        )
+    if not (volumes := local_volumes(spec)):
+        return warnings
     cause = f"has no effect: tasks with the local volume {volumes[0]} stay on their node"
     unpin = f"if its data may be lost, set the label {shoal_labels.PIN_VOLUMES}=false"
-    warnings = []
-    if UpdateOrder.START_FIRST in orders and not overlaps:
+    if asks_start_first and not warnings:
         warnings.append(
             f"the order start-first {cause} and stop first; if two tasks may use the volume at"
             f" once, set `x-shoal-overlap: true` or the label {shoal_labels.OVERLAP}=true"
