@@ -67,7 +67,7 @@ def test_append_only_file_outlasts_a_drain_and_a_cleanup_of_its_node(cluster, qu
     eventually(
         lambda: "it stops until" in queue.shoal("node", "drain", "--dry-run", home), bool
     )
-    queue.shoal("node", "drain", "--wait", home)
+    assert "some tasks cannot move" in queue.shoal("node", "drain", "--wait", home, status=1)
     cluster.docker(home, "system", "prune", "--volumes", "--force")
     queue.shoal("node", "activate", home)
     queue.await_file("appendonly.aof")

@@ -9,18 +9,15 @@ from msgspec.structs import replace
 from manager.apps.plan.dry_run import Simulation, without_pauses
 from manager.apps.services.drain_risks import dispensable_members, drain_risks
 from manager.monitoring.problems.quorum import quorum_of
-from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.state.serving import gets_requests
 from manager.state.view import View, public_addresses_of
 from manager.store.tables import Tables
 from shoal.model.api.hosts import HostForecast, ServiceForecast
-from shoal.model.changes import Delete, Update
+from shoal.model.changes import Update
 from shoal.model.defaults import ingress_ports, is_job
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
-from shoal.model.volumes.locations import VolumeClaim
-from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 
 class _Gaps:
@@ -61,25 +58,8 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
         loses_quorum=False,
         notices=notices,
         risks=drain_risks(today, node),
-        staying=tuple(sorted(members.union(_staying(simulation, node)))),
+        staying=tuple(sorted(members)),
     )
-
-
-def _staying(drained: Simulation, node: Node) -> tuple[str, ...]:
-    """Return the waiting services that would start if written anonymous volumes did not pin.
-
-    `shoal node drain --wait` does not fail for them. This continues the simulation.
-    """
-    view = drained.view
-    pinning = {name for s in view.services() for name in pinning_paths(view, s).values()}
-    claims = [
-        c for c in view.all_keyed(VolumeClaim) if c.node_id == node.id and c.volume in pinning
-    ]
-    if not claims:
-        return ()
-    waiting = {task.service_spec.name for task in view.pending_tasks()}
-    drained.run([*map(Delete, claims), *map(Delete, view.all_keyed(NodeWrittenVolumes))])
-    return tuple(sorted(waiting - {task.service_spec.name for task in view.pending_tasks()}))
 
 
 def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:

@@ -95,8 +95,7 @@ class DrainWait:
 
     Args:
         unplaced: the services for which the forecast has found no other node.
-        staying: the services that need only stop: members that their clusters can spare, and
-            those that wait only for anonymous volumes.
+        staying: the services that need only stop: members that their clusters can spare.
     """
 
     def __init__(

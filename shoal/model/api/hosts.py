@@ -74,8 +74,7 @@ class HostForecast(FullJSON, frozen=True, kw_only=True):
     """The effect of draining or losing a node.
 
     The most affected services come first; `notices` are about the cluster. `staying` names the
-    services that only written anonymous volumes keep from leaving a drained node, and the
-    members that wait for it while their clusters keep a majority.
+    members that wait for a drained node while their clusters keep a majority.
     """
 
     services: tuple[ServiceForecast, ...]

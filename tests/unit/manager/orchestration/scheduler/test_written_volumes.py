@@ -53,10 +53,6 @@ class Shop(Cluster):
         self.set_node(node, state=NodeState.DOWN)
         return self.places()[0]
 
-    def staying(self) -> tuple[str, ...]:
-        node = self.tables.node(NodeID("n2"))
-        return drain_forecast(self.tables, node, self.now, self.ids).staying
-
 
 @pytest.fixture
 def shop() -> Shop:
@@ -206,22 +202,15 @@ def test_status_names_the_written_path_and_its_label(shop: Shop) -> None:
     assert tie.fix.endswith(f"{UNPIN_PATHS}=/db")
 
 
-def test_drain_forecast_tells_who_stays_only_for_a_written_volume(shop: Shop) -> None:
+def test_drain_forecast_does_not_excuse_a_service_with_a_written_volume(
+    shop: Shop,
+) -> None:
     node = shop.tables.node(NodeID("n2"))
-    (risk,) = drain_forecast(shop.tables, node, shop.now, shop.ids).risks
+    forecast = drain_forecast(shop.tables, node, shop.now, shop.ids)
+    (risk,) = forecast.risks
     assert "its data in /db is there" in risk.message
     assert risk.message.endswith("shoal volume move a1 --to NODE")
-    assert shop.staying() == ("db",)
-    shop.set_node("n2", availability="drain")
-    shop.settle()
-    assert shop.staying() == ("db",)
-    for other in ("n1", "n3"):
-        shop.set_node(other, availability="pause")
-    assert shop.staying() == ()
-
-    with_named = Shop("data", db="a1")
-    with_named.writes("a1")
-    assert with_named.staying() == ()
+    assert not forecast.staying
 
 
 def test_task_of_an_update_during_a_network_cut_waits_for_the_old_one(shop: Shop) -> None:

@@ -87,7 +87,7 @@ async def test_drain_names_the_task_that_cannot_move_also_when_repeated(tmp_path
             assert "shoal node activate w1" in failure
 
 
-async def test_drain_succeeds_when_a_service_stays_only_for_its_written_image_volume(
+async def test_drain_fails_when_a_service_stays_for_its_written_image_volume(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with (
@@ -106,10 +106,11 @@ async def test_drain_succeeds_when_a_service_stays_only_for_its_written_image_vo
         assert "has not stopped on w1" in await drain(client, "w1", "--timeout", "50ms")
         waiting = group.create_task(drain(client, "w1", "--wait"))
         await stop_old_task(manager)
-        assert (await waiting, await drain(client, "w1", "--wait")) == (0, 0)
+        for failure in (await waiting, await drain(client, "w1", "--wait")):
+            assert str(failure).startswith("some tasks cannot move:\n  web: ")
         said = capsys.readouterr()
         assert "shoal volume move a1 --to NODE" in said.err
-        assert said.out.count("except those of web, which are stopped") == 2
+        assert "Drained" not in said.out
 
 
 async def test_drain_fails_when_the_node_is_activated_meanwhile(tmp_path: Path) -> None:
