@@ -69,7 +69,7 @@ AuthorizedKeysFile /run/key.pub
 StrictModes no
 PidFile none
 KexAlgorithms curve25519-sha256
-SetEnv PATH=/usr/bin:/bin
+SetEnv PATH={path}
 """
 
 
@@ -129,12 +129,14 @@ def ssh_address(host: HostPlan) -> tuple[str, int]:
 
 
 @contextmanager
-def ssh_hosts(plan: SandboxPlan, names: Container[str] = ()) -> Iterator[Laptop]:
+def ssh_hosts(
+    plan: SandboxPlan, names: Container[str] = (), path: str = "/usr/bin:/bin"
+) -> Iterator[Laptop]:
     """Run an sshd on each host, or the named ones. A host's power cut ends its access."""
     hosts = [host for host in plan.hosts if not names or host.name in names]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(TemporaryDirectory(prefix="shoal-ssh-")))
-        _write_files(plan, directory)
+        _write_files(plan, directory, path)
         daemons = [stack.enter_context(_sshd(host, directory)) for host in hosts]
         for host, daemon in zip(hosts, daemons, strict=True):
             eventually(lambda h=host, d=daemon: _is_listening(h) or d.poll() is not None, bool)
@@ -142,12 +144,12 @@ def ssh_hosts(plan: SandboxPlan, names: Container[str] = ()) -> Iterator[Laptop]
         yield Laptop(directory / "laptop")
 
 
-def _write_files(plan: SandboxPlan, directory: Path) -> None:
+def _write_files(plan: SandboxPlan, directory: Path, path: str) -> None:
     key, home = directory / "key", directory / "laptop"
     subprocess.run(["ssh-keygen", "-qt", "ed25519", "-N", "", "-f", key], check=True)
     hashed = ["openssl", "passwd", "-6", "-stdin"]
     (directory / "hash").write_bytes(subprocess.check_output(hashed, input=PASSWORD.encode()))
-    (directory / "sshd_config").write_text(_SSHD_CONFIG)
+    (directory / "sshd_config").write_text(_SSHD_CONFIG.format(path=path))
     python = f"PYTHONPATH=/run/code:/run/libraries exec {Path(sys.executable).resolve()}"
     write_program(directory / "shoal", f'{python} -m shoal.cli "$@"')
     home.mkdir()
