@@ -6,6 +6,7 @@ from contextlib import asynccontextmanager
 import msgspec
 
 from shoal.common.backup.restic import Restic
+from shoal.common.line_buffer import LineBuffer
 
 
 class ListedFile(msgspec.Struct, frozen=True):
@@ -30,10 +31,9 @@ async def listed_files(
 
 
 async def _files(output: AsyncIterator[bytes]) -> AsyncIterator[ListedFile]:
-    rest = b""
+    buffer = LineBuffer()
     async for chunk in output:
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
+        for line in buffer.feed(chunk):
             if line.startswith(b"{"):
                 entry = msgspec.json.decode(line, type=ListedFile)
                 if entry.type == "file":

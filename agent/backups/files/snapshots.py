@@ -26,6 +26,7 @@ from shoal.common.backup.restic import (
     tag_arguments,
 )
 from shoal.common.error_text import printable
+from shoal.common.line_buffer import LineBuffer
 from shoal.common.linux.disk_space import room_of
 from shoal.model.backups.volume_jobs import IncompleteSnapshot
 from shoal.model.errors import FailedPrecondition
@@ -178,10 +179,10 @@ def view_of(
 
 async def _read_summary(output: AsyncIterator[bytes], found: list[Summary]) -> None:
     """Add the summary to `found`, where it stays if restic then reports an error."""
-    rest, meter = b"", begin_counting()
+    buffer = LineBuffer()
+    meter = begin_counting()
     async for chunk in output:
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
+        for line in buffer.feed(chunk):
             message = line[line.find(b"{") :]
             with suppress(msgspec.MsgspecError):  # another kind of message
                 status = msgspec.json.decode(message, type=_Status)

@@ -4,7 +4,8 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
-from typing import NamedTuple
+
+import msgspec
 
 from agent.logs.lines import LogLine
 from agent.logs.search.levels import TERMINAL_CODE, LevelScreen, level_of
@@ -16,7 +17,7 @@ MAX_TEXT_LENGTH = 16_000
 _SPECIAL = re.compile(r"[\\^$*+?()\[{|]")
 
 
-class _Chosen(NamedTuple):
+class _Chosen(msgspec.Struct, frozen=True, gc=False):
     line: LogLine
     text: str
     level: Level
@@ -135,7 +136,7 @@ class TaskFilter:
         for index, chosen in found:
             yield from self._pass_over(lines[start:index])
             first, *rest = *map(_context, self._held), chosen
-            yield first._replace(follows_gap=self._unselected > len(self._held))
+            yield msgspec.structs.replace(first, follows_gap=self._unselected > len(self._held))
             yield from rest
             self._held.clear()
             self._unselected, self._context_due = 0, self._rules.search.lines_after
@@ -152,8 +153,8 @@ class TaskFilter:
 
     def _entries(self, chosen: Iterable[_Chosen]) -> list[LogEntry]:
         search, entries = self._rules.search, []
-        for line, whole_text, level, part, follows_gap in chosen:
-            text = whole_text
+        for choice in chosen:
+            line, text = choice.line, choice.text
             if (surplus := len(text) - MAX_TEXT_LENGTH) > 0:
                 text = f"{text[:MAX_TEXT_LENGTH]}… ({surplus} more characters)"
             if search.includes_time(time := line.time):
@@ -164,20 +165,21 @@ class TaskFilter:
                         task=self._task,
                         host=self._rules.host,
                         stream=line.stream,
-                        level=level,
+                        level=choice.level,
                         text=text,
                         data=line.data if has_data else b"",
                         offset=line.offset if search.whole else 0,
                         app=self._app,
-                        part=part,
-                        follows_gap=follows_gap,
+                        part=choice.part,
+                        follows_gap=choice.follows_gap,
                     )
                 )
         return entries
 
 
 def _text(line: LogLine) -> str:
-    text = line.data.decode("utf-8-sig", "replace").rstrip("\r\n")
+    # The codec utf-8-sig is written in Python, and takes ten times as long.
+    text = line.data.decode(errors="replace").removeprefix("\ufeff").rstrip("\r\n")
     return TERMINAL_CODE.sub("", text) if "\x1b" in text else text
 
 

@@ -16,6 +16,7 @@ import msgspec
 from manager.backup.storage.repository import Repository
 from shoal.common.aio.pacing import Pace
 from shoal.common.backup.tar_stream import TarStream
+from shoal.common.line_buffer import LineBuffer
 from shoal.common.tar.headers import padding
 from shoal.model.api.backup_files import BackupFile, FileKind
 from shoal.model.errors import FailedPrecondition
@@ -96,11 +97,11 @@ class SnapshotPath(NamedTuple):
         return Survey(top, entries, size, frozenset(special)) if top else None
 
     async def _lines(self, *flags: str) -> AsyncGenerator[_Line, None]:
-        rest, pace = b"", Pace()
+        buffer = LineBuffer()
+        pace = Pace()
         async with self.repository.list_files(self.snapshot, self.path, *flags) as chunks:
             async for chunk in chunks:
-                *lines, rest = (rest + chunk).split(b"\n")
-                for text in lines:
+                for text in buffer.feed(chunk):
                     try:
                         line = _decode_line(text)
                     except msgspec.MsgspecError as error:

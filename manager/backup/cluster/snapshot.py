@@ -21,6 +21,7 @@ from manager.store.commit import MAX_BYTES, MAX_OPS
 from manager.store.kv import KV, MAX_REQUEST_BYTES, Compacted, KeyValue, Prefix, Put, pages
 from manager.store.memory import Entry, Memory
 from shoal import __version__
+from shoal.common.line_buffer import LineBuffer
 from shoal.model.cluster_backups import Contents, backup_exceeds_quota
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 from shoal.model.mesh import MeshMember, MeshSettings, MeshTopology
@@ -147,17 +148,18 @@ async def read_snapshot(chunks: AsyncIterable[bytes], quota: int) -> Snapshot:
 
 
 async def _lines(chunks: AsyncIterable[bytes]) -> AsyncIterator[bytes]:
-    decompressor, rest = zlib.decompressobj(_GZIP), b""
+    decompressor = zlib.decompressobj(_GZIP)
+    buffer = LineBuffer()
     async for chunk in chunks:
         while chunk and not decompressor.eof:
-            *lines, rest = (rest + decompressor.decompress(chunk, 1 << 20)).split(b"\n")
+            lines = buffer.feed(decompressor.decompress(chunk, 1 << 20))
             chunk = decompressor.unconsumed_tail
-            if len(rest) > _LINE_BYTES:
+            if buffer.unfinished_bytes > _LINE_BYTES:
                 raise InvalidArgument(f"{_NOT_A_BACKUP}: a line is too long")
             for line in lines:
                 yield line
             await asyncio.sleep(0)  # let other requests run
-    if rest or not decompressor.eof:
+    if buffer.unfinished_bytes or not decompressor.eof:
         raise InvalidArgument(f"{_NOT_A_BACKUP}, or it is incomplete")
 
 

@@ -6,6 +6,7 @@ from typing import TypeVar
 
 import msgspec
 
+from shoal.common.line_buffer import LineBuffer
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
 
 T = TypeVar("T")
@@ -16,10 +17,9 @@ async def json_lines(
     chunks: AsyncIterator[bytes], kind: type[T], silence: float | None = _SILENCE_SECONDS
 ) -> AsyncGenerator[T, None]:
     """Yield the objects until the response ends, or is silent for `silence` seconds."""
-    rest = b""
+    buffer = LineBuffer()
     while chunk := await _next_chunk(chunks, silence):
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
+        for line in buffer.feed(chunk):
             yield msgspec.json.decode(line, type=kind)
 
 

@@ -12,6 +12,7 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
+from shoal.common.line_buffer import LineBuffer
 from shoal.model.api.live_state import ClusterRow, NodeRow, StateChange
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.problems import Problem
@@ -97,10 +98,9 @@ async def _read_nodes(client: Client) -> NodeOverview:
 
 
 async def _changes(client: Client, chunks: AsyncIterator[bytes]) -> AsyncIterator[StateChange]:
-    rest = b""
+    buffer = LineBuffer()
     async for chunk in chunks:
-        *lines, rest = (rest + chunk).split(b"\n")
-        for line in lines:
+        for line in buffer.feed(chunk):
             try:
                 yield msgspec.json.decode(line, type=StateChange)
             except msgspec.MsgspecError as error:

@@ -27,6 +27,7 @@ from shoal.common.engine_http.response_parser import (
     ResponseHead,
     parse_head,
 )
+from shoal.common.line_buffer import LineBuffer
 from shoal.model.errors import ClusterError, Unavailable
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -199,10 +200,10 @@ class Response:
 
     async def lines(self) -> AsyncIterator[bytes]:
         """Yield the complete lines of the body, each with its line break."""
-        rest = b""
+        buffer = LineBuffer()
         async for chunk in self.body:
-            *lines, rest = (rest + chunk).split(b"\n")
-            if len(rest) > _MAX_LINE_BYTES:
+            lines = buffer.feed(chunk)
+            if buffer.unfinished_bytes > _MAX_LINE_BYTES:
                 raise Unavailable(f"{self.exchange.server} sent a line that is too long")
             for line in lines:
                 yield line + b"\n"

@@ -168,7 +168,8 @@ class LogPrinter:
             self._warn(page.warnings)
 
     async def _name_tasks(self, lines: Sequence[LogEntry], *, is_past: bool) -> None:
-        new = {_task_id(line): line for line in lines if _task_id(line) not in self._names}
+        last_lines = {line.task: line for line in lines}.values()
+        new = {_task_id(line): line for line in last_lines if _task_id(line) not in self._names}
         hides_unlisted = is_past and not self._arguments.all
         listable = [source for source in self._sources if source.services]
         for source in listable if new and hides_unlisted else ():
@@ -202,6 +203,9 @@ class LogPrinter:
     def _joined(self, lines: Iterable[LogEntry], *, is_last: bool) -> Iterator[LogEntry]:
         """Put the parts of very long lines together."""
         for line in lines:
+            if not (self._begun or line.data or line.offset):  # as nearly all lines are
+                yield line
+                continue
             key, whole = (line.task, line.stream), line
             begun = self._begun.pop(key, None)
             if begun and line.offset == begun.offset + len(begun.data):
@@ -250,21 +254,31 @@ class LogPrinter:
         return bool(whole) and not replica.startswith(narrowed)
 
     def _print(self, lines: Sequence[LogEntry]) -> None:
-        wanted = set(filter(self._is_wanted, set(map(_task_id, lines))))
+        last_lines = {line.task: line for line in lines}.values()
+        names = {
+            line.task: self._names[_task_id(line)]
+            for line in last_lines
+            if self._is_wanted(_task_id(line))
+        }
+        prefixes = {task: self._prefix(name) for task, name in names.items()}
+        as_json, has_timestamps = self._arguments.json, self._arguments.timestamps
+        output = []
         for line in lines:
-            if (task_id := _task_id(line)) in wanted:
-                name = self._names[task_id]
-                if line.follows_gap and task_id in self._printed and not self._arguments.json:
-                    sys.stdout.buffer.write(self._prefix(name) + b"--\n")
-                self._printed.add(task_id)
-                sys.stdout.buffer.write(self._formatted(line, name) + b"\n")
+            if (prefix := prefixes.get(line.task)) is None:
+                continue
+            text = _data(line).removesuffix(b"\n").removesuffix(b"\r")
+            if as_json:
+                output.append(self._as_json(line, names[line.task], text) + b"\n")
+            else:
+                if line.follows_gap and line.task in self._printed:
+                    output.append(prefix + b"--\n")
+                time = f"{line.time} ".encode() if has_timestamps else b""
+                output.append(b"%s%s%s\n" % (prefix, time, text))
+            self._printed.add(line.task)
+        sys.stdout.buffer.writelines(output)
         sys.stdout.buffer.flush()
 
-    def _formatted(self, line: LogEntry, name: _TaskName) -> bytes:
-        text = _data(line).removesuffix(b"\n").removesuffix(b"\r")
-        if not self._arguments.json:
-            time = f"{line.time} ".encode() if self._arguments.timestamps else b""
-            return self._prefix(name) + time + text
+    def _as_json(self, line: LogEntry, name: _TaskName, text: bytes) -> bytes:
         app, replica = name
         shown = _JsonLine(
             time=line.time,
