@@ -1,14 +1,4 @@
-"""Time every everyday command and dashboard page, beside a peer or a physical limit.
-
-small  one node, with one app of three containers, 200 files and 1,000 lines of logs
-large  three nodes and 100 apps. One app has 200,000 files, and a week of logs with a line
-       each second. Docker runs the same apps on one host
-
-Commands use the manager's socket, and OpenSSH with a round trip of 50 ms. Over SSH, every
-version is reached through the `shoal dial-stdio` of this checkout. A time is the fastest of
-the rounds. The table, on standard error, is sorted by the seconds that an owner loses to the
-peer in a week; `commands.py` and `pages.py` have the assumed uses. Needs an idle machine.
-"""
+"""Measures the commands and pages on each site, and prints the table."""
 
 import os
 import re
@@ -31,12 +21,14 @@ from tests.e2e.dashboard.browser import chromium
 from tests.upgrade.versions import earlier
 
 SIZES = {
-    "small": Size(workers=0, apps=1, files=200, log_lines=1000),
+    "small": Size(workers=0, apps=1, files=200, log_lines=900),
     "large": Size(workers=2, apps=100, files=200_000, log_lines=604_800),
 }
 
 
 class Cases(NamedTuple):
+    """What one run measures."""
+
     sizes: Sequence[str]
     connections: Sequence[str]
     commits: Sequence[str]
@@ -46,6 +38,8 @@ class Cases(NamedTuple):
 
 
 class Row(NamedTuple):
+    """The times of a command or a page."""
+
     work: str
     connection: str
     seconds: dict[str, float]

@@ -39,6 +39,8 @@ _turns = count()
 
 
 class Size(NamedTuple):
+    """How much a cluster has."""
+
     workers: int
     apps: int
     files: int
@@ -114,6 +116,7 @@ def shoal_site(python: str, size: Size, work: Path, files: Path) -> Iterator[Sit
         site = Site(stack, cluster, work, files)
         site.run("shoal ingress on --traefik host")
         _fill(site, size, "shoal deploy", {"deploy": {"update_config": {"monitor": "1ms"}}})
+        _check_logs(site, size, "shoal logs")
         site.run(
             "SHOAL_BACKUP_PASSPHRASE=benchmark shoal backup schedule @yearly"
             " --volumes shop --to $PWD/../backups && shoal app backup"
@@ -131,6 +134,8 @@ def compose_site(size: Size, work: Path, files: Path) -> Iterator[Site]:
         site.urls[SSH] += site.urls[LOCAL].removeprefix("unix://")
         site.add_program("compose", str(tool("docker-compose")))
         _fill(site, size, "compose up --detach --wait", {"network_mode": "bridge"})
+        site.run("compose restart && compose up --detach --wait")  # finds the logs' new size
+        _check_logs(site, size, "compose logs")
         yield site
 
 
@@ -172,13 +177,17 @@ def _write_project(site: Site, app: str, **services: dict[str, Any]) -> None:
 def _write_logs(cluster: Cluster, lines: int) -> None:
     """Give each container the logs of the past week, in the format of its engine."""
     for host in cluster.hosts:
-        for container in cluster.call(host, "/containers/json"):
-            name = container["Names"][0]
-            if "ingress" not in name:
-                file = Path(cluster.call(host, f"/containers/{container['Id']}/json")["LogPath"])
+        for listed in cluster.call(host, "/containers/json"):
+            container = cluster.call(host, f"/containers/{listed['Id']}/json")
+            name, file = container["Name"], Path(container["LogPath"])
+            if name.startswith(("/shop", "/app")):
+                own = lines // 3 if name.startswith("/shop") else lines // 100
                 with file.open("w") as log:
-                    count = lines // 3 if name.startswith("/shop") else lines // 100
-                    log.writelines(_log_lines(count, is_json=file.name.endswith("-json.log")))
+                    log.writelines(_log_lines(own, is_json=file.name.endswith("-json.log")))
+
+
+def _check_logs(site: Site, size: Size, command: str) -> None:
+    site.run(f"n=$({command} | wc -l); echo $n lines; [ $n -ge {size.log_lines} ]")
 
 
 def _log_lines(lines: int, *, is_json: bool) -> Iterator[str]:

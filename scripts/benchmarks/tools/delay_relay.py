@@ -42,8 +42,8 @@ def _relay(client: socket.socket, address: tuple[str, int], round_trip: float) -
         for source, target in ((client, server), (server, client)):
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             line = _Line(source, target, round_trip / 2)
-            for work in (line.receive, line.deliver):
-                threads.append(threading.Thread(target=work, daemon=True))
+            threads.append(threading.Thread(target=line.receive, daemon=True))
+            threads.append(threading.Thread(target=line.deliver, daemon=True))
         for thread in threads:
             thread.start()
         for thread in threads:
