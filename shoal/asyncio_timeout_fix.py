@@ -6,9 +6,7 @@ A `TaskGroup` leaves its parent task in this state if a child fails while the pa
 the others. See gh-102780 of CPython. The class itself is patched, because libraries use it too.
 """
 
-import asyncio
 import sys
-from asyncio import timeouts
 from types import TracebackType
 
 _FIXED_IN = (3, 11, 4)
@@ -18,6 +16,10 @@ def patch_asyncio_timeout() -> None:
     """Replace two methods of `asyncio.Timeout` if this Python has the bug."""
     if sys.version_info >= _FIXED_IN:
         return
+    # Not at the top: it takes 40 ms, and `shoal dial-stdio` and `--help` need no event loop.
+    import asyncio
+    from asyncio import timeouts
+
     enter, leave = timeouts.Timeout.__aenter__, timeouts.Timeout.__aexit__
 
     async def entered(self: asyncio.Timeout) -> asyncio.Timeout:

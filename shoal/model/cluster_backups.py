@@ -16,6 +16,11 @@ from shoal.model.volumes.retention import Retention
 SCHEDULED, MANUAL = "scheduled", "manual"
 
 
+def is_s3_url(location: str) -> bool:
+    """Whether a location is meant as one in S3; `s3.check_settings` refuses other URLs."""
+    return "://" in location
+
+
 class Destination(SwarmJSON, frozen=True, kw_only=True):
     """A directory, or `s3://BUCKET/PREFIX` at `endpoint`, which may have a private `ca`."""
 

@@ -2,9 +2,8 @@
 
 import contextlib
 
-from shoal.common.host.daemon_problems import OF_DAEMON
 from shoal.common.host.host_problems import HostProblems
-from shoal.model.api.host_problems import HostProblem, Remedy
+from shoal.model.api.host_problems import OF_DAEMON, HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 
 _CRASHES = 3

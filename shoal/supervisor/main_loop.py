@@ -17,10 +17,10 @@ from shoal.common.clock import monotonic
 from shoal.common.cluster.admitted_machine import needs_admission
 from shoal.common.engine_http.server import bind_unix
 from shoal.common.host.config import HostConfig
-from shoal.common.host.daemon_problems import crash_message
 from shoal.common.host.kept_sockets import LISTENING, kept_name, socket_group
 from shoal.common.host.service.upgrade_problem import report_upgrade_failure
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, KeepDescriptor, Pids
+from shoal.model.api.host_problems import crash_message
 from shoal.model.nodes import state_records
 from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.child import Child

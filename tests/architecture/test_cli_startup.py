@@ -1,9 +1,23 @@
-"""`shoal deploy` starts without the work that it does not need."""
+"""Commands start without the work that they do not need."""
 
 import json
 import subprocess
 import sys
 
+import pytest
+
+from scripts.benchmarks.everyday.commands import COMMANDS, NOT_TIMED
+from shoal.cli.__main__ import VERBS
+from shoal.cli.help.levels import RARE
+
+EVERYDAY_VERBS = [verb.name for verb in VERBS if verb.name not in RARE]
+_LOADED = """
+import sys
+from shoal.cli.__main__ import build_parser
+
+build_parser(sys.argv[1:])
+print(*sys.modules)
+"""
 _DEPLOY = """
 import gc, json, sys
 from shoal.cli.__main__ import main
@@ -26,3 +40,15 @@ except SystemExit:
 def test_deploy_collects_no_garbage_while_importing_and_needs_no_rich_in_a_pipe() -> None:
     done = subprocess.run([sys.executable, "-c", _DEPLOY], check=True, capture_output=True)
     assert json.loads(done.stdout.splitlines()[-1]) == [True, 0, False]
+
+
+@pytest.mark.parametrize("verb", sorted(set(EVERYDAY_VERBS) - {"deploy", "doctor", "import"}))
+def test_everyday_command_starts_without_the_large_libraries(verb) -> None:
+    """Each takes 20 to 70 ms, also for a subcommand that does not use it."""
+    loaded = subprocess.check_output([sys.executable, "-c", _LOADED, verb], text=True).split()
+    assert {"aiohttp", "grpc", "rich", "structlog"}.isdisjoint(loaded)
+
+
+def test_everyday_benchmark_has_each_command_of_the_help() -> None:
+    timed = {command.line.split()[1] for command in COMMANDS}
+    assert sorted([*timed, *NOT_TIMED]) == sorted(EVERYDAY_VERBS)

@@ -31,6 +31,7 @@ from shoal.model.cluster_backups import (
     LastBackup,
     ScheduleRequest,
     ScheduleSpec,
+    is_s3_url,
 )
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.volumes.retention import Retention, check_retention
@@ -232,7 +233,7 @@ def check_destination(destination: Destination, credentials: Credentials) -> Non
     from shoal.common.backup import s3  # imported late, with its XML parser
 
     check_passphrase(credentials)
-    if s3.is_url(location := destination.location):
+    if is_s3_url(location := destination.location):
         s3.check_settings(destination, credentials)
     elif not location.startswith("/") or not location.isprintable():
         raise InvalidArgument(

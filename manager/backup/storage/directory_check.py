@@ -14,12 +14,11 @@ from manager.backup.storage.marks import ensure_mark, how_to_accept, read_mark
 from manager.backup.storage_names import storage_name
 from manager.state.view import View
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
-from shoal.common.backup import s3
 from shoal.common.backup.file_names import prefix_of, times_of
 from shoal.common.backup.storage import Storage
 from shoal.common.linux.mountinfo import mounts, unescaped_path
 from shoal.model.backups.known_directories import KnownDirectory
-from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination
+from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, Destination, is_s3_url
 from shoal.model.errors import FailedPrecondition
 from shoal.model.stored_causes import Why
 
@@ -40,7 +39,7 @@ async def check_directory(
     A bucket needs no check: a write to a missing one fails.
     """
     schedule, location = view.keyed(BackupSchedule, SCHEDULED), destination.location
-    if schedule is None or s3.is_url(location):
+    if schedule is None or is_s3_url(location):
         return
     known, writer = known_directories(view, schedule), last_writer(view, schedule, now)
     is_scheduled = storage_name(destination) == storage_name(schedule.spec.destination)

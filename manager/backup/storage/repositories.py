@@ -23,11 +23,10 @@ from manager.backup.storage.repository_files import (
     VOLUMES,
     RepositoryFiles,
 )
-from shoal.common.backup import s3
 from shoal.common.backup.file_names import prefix_of, short_id
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
-from shoal.model.cluster_backups import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination, is_s3_url
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.stored_causes import Why
 
@@ -96,7 +95,7 @@ class Repositories:
         problem = "is of another destination" if found else "is missing"
         advice = (
             "check the bucket, and that no lifecycle rule deletes its files"
-            if s3.is_url(self._location)
+            if is_s3_url(self._location)
             else "mount the same directory on every manager, or use S3"
         )
         detail = f"({MARK} {problem}): {advice}. {marks.how_to_accept(self._location)}"

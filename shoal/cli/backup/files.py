@@ -11,12 +11,11 @@ from contextlib import aclosing, asynccontextmanager, suppress
 
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
-from shoal.common.backup import s3
 from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.encryption import decrypt
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.cluster_backups import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination, is_s3_url
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 
 PASSPHRASE = "SHOAL_BACKUP_PASSPHRASE"  # noqa: S105 - the name of a variable
@@ -67,7 +66,7 @@ def checked_passphrase(passphrase: str) -> str:
 
 def access_to(location: str, arguments: argparse.Namespace) -> tuple[Destination, Credentials]:
     """Build the destination and credentials from flags and the environment."""
-    if not s3.is_url(location):
+    if not is_s3_url(location):
         if arguments.s3_endpoint or arguments.s3_region or arguments.s3_ca:
             raise InvalidArgument(
                 "the --s3-... flags need a location of the form s3://BUCKET/PATH"
@@ -113,7 +112,7 @@ async def write_file(
     directory, name = _split(arguments.file)
     if (
         directory
-        and not s3.is_url(directory)
+        and not is_s3_url(directory)
         and not await asyncio.to_thread(os.path.lexists, directory)
     ):
         print(f"Creating the directory {directory}, which does not exist.", file=sys.stderr)
@@ -175,7 +174,7 @@ async def read_cluster_backup(arguments: argparse.Namespace) -> bytes:
 
 def _split(file: str) -> tuple[str, str]:
     directory, name = posixpath.split(file)
-    if not name or (s3.is_url(file) and not s3.is_url(directory)):
+    if not name or (is_s3_url(file) and not is_s3_url(directory)):
         raise InvalidArgument(f"{file!r} has no file name")
     return directory, name
 

@@ -13,11 +13,10 @@ from typing import NamedTuple
 from shoal.cli.backup.files import access_to
 from shoal.cli.confirmation import ask, has_terminal
 from shoal.cli.times import parse_time
-from shoal.common.backup import s3
 from shoal.common.backup.file_names import PREFIX, parse_name
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
-from shoal.model.cluster_backups import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination, is_s3_url
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, counted, utc_text
 
@@ -156,10 +155,10 @@ async def choose_file(
 
 async def _is_place(arguments: argparse.Namespace) -> bool:
     file: str = arguments.file
-    if not s3.is_url(file):
+    if not is_s3_url(file):
         return file != "-" and await asyncio.to_thread(os.path.isdir, file)
     directory, name = posixpath.split(file)
-    if not name or not s3.is_url(directory):
+    if not name or not is_s3_url(directory):
         return True
     # Reading comes first, because a key for one file may not be allowed to list.
     async with open_storage(*access_to(directory, arguments), SystemClock()) as storage:

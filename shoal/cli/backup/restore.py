@@ -18,12 +18,11 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.ssh_keys import add_key_argument
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
-from shoal.common.backup import s3
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.api.routes.shoal_routes import BACKUP_RESTORE
 from shoal.model.backups.recreation import Origin
-from shoal.model.cluster_backups import Contents, RestoreReport
+from shoal.model.cluster_backups import Contents, RestoreReport, is_s3_url
 from shoal.model.errors import InvalidArgument
 from shoal.model.mesh import DEFAULT_MESH_PORT, MeshTopology
 from shoal.model.validate.mesh import canonical_options
@@ -122,7 +121,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
 async def _choose_passphrases(arguments: argparse.Namespace) -> None:
     """Set `passphrase` to the file's, and `new_passphrase` to the one that has replaced it."""
     file, arguments.new_passphrase = arguments.file, ""
-    if file == "-" or not (s3.is_url(file) or await asyncio.to_thread(os.path.isfile, file)):
+    if file == "-" or not (is_s3_url(file) or await asyncio.to_thread(os.path.isfile, file)):
         return  # a pipe can be read only once
     is_script = bool(os.environ.get(files.PASSPHRASE))
     of_file, current = await choose_passphrases(arguments, needs_current=not is_script)

@@ -19,13 +19,13 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.cli.cluster.installation.checks import Objection
 from shoal.cli.times import parse_time
-from shoal.common.backup import s3
 from shoal.common.backup.file_names import parse_name
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.model.api.routes.shoal_routes import RECREATE, RECREATION_STATUS
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backups.recreation import Origin, RecreationStatus
+from shoal.model.cluster_backups import is_s3_url
 from shoal.model.errors import (
     FailedPrecondition,
     InvalidArgument,
@@ -68,7 +68,7 @@ def prepare(arguments: argparse.Namespace) -> None:
         return
     if arguments.file.strip() in ("", "-"):
         raise InvalidArgument("--from needs a directory, an s3:// prefix or a backup's file")
-    is_remote = s3.is_url(arguments.file)
+    is_remote = is_s3_url(arguments.file)
     if arguments.host_dir is not None and (is_remote or not arguments.host_dir.startswith("/")):
         raise InvalidArgument(
             "--host-dir needs an absolute path, and a --from that is not in S3"
@@ -155,7 +155,7 @@ async def read_backup(arguments: argparse.Namespace) -> Backup:
     _warn_of_newer_file(arguments.file, at)
     facts = await asyncio.to_thread(facts_of, snapshot, arguments.file)
     place = posixpath.dirname(arguments.file)
-    if not (is_remote := s3.is_url(place)):
+    if not (is_remote := is_s3_url(place)):
         place = await asyncio.to_thread(os.path.abspath, place)
     folders = await _repositories_beside(arguments, place)
     destination, credentials = files.access_to(place, arguments)

@@ -20,9 +20,8 @@ from shoal.common.pki.certificates import find_root, load_chain
 from shoal.common.pki.identity import Identity, IdentityStore
 from shoal.common.pki.tls import clock_reading_context
 from shoal.model.errors import Internal, NotFound
-from shoal.model.problems.wrong_clocks import MAX_SKEW, amount
+from shoal.model.problems.wrong_clocks import MAX_SKEW, TOLERATED_SKEW, amount
 
-TOLERATED_SKEW = timedelta(seconds=2)
 _SECONDS = 3.0
 _RENEWS = (
     "correct the clock if it is wrong, and start Shoal here and on the managers (`systemctl"

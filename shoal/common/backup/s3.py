@@ -58,10 +58,6 @@ _LOCATION = re.compile(r"s3://([a-z0-9][\w.-]*)(?:/(.*))?", re.ASCII | re.IGNORE
 _ENDPOINT = re.compile(r"https?://([\w.-]++|\[[\da-f:]+\])(:\d++)?[\w./-]*", re.IGNORECASE)
 
 
-def is_url(location: str) -> bool:
-    return "://" in location
-
-
 def check_settings(destination: Destination, credentials: Credentials) -> None:
     """Validate the S3 settings before sending any request."""
     _bucket_and_prefix(destination.location)

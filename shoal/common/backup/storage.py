@@ -5,12 +5,10 @@ from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Protocol
 
-from shoal.common.backup import s3
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.directory_process import directory_process
 from shoal.common.clock import Clock
-from shoal.common.outbound.http_client import http_session
-from shoal.model.cluster_backups import Credentials, Destination
+from shoal.model.cluster_backups import Credentials, Destination, is_s3_url
 
 
 class Storage(Protocol):
@@ -61,11 +59,15 @@ async def open_storage(
 
     `in_daemon`: a child process accesses a directory, with a time limit for each call.
     """
-    if not s3.is_url(destination.location):
+    if not is_s3_url(destination.location):
         path = Path(destination.location)
         async with directory_process(path) if in_daemon else nullcontext() as process:
             yield Directory(path, process)
         return
+    # Not at the top: their libraries take 0.1 s to load, and most commands open no storage.
+    from shoal.common.backup import s3
+    from shoal.common.outbound.http_client import http_session
+
     s3.check_settings(destination, credentials)
     async with http_session(s3.TIMEOUT, extra_roots=destination.ca) as session:
         yield s3.Bucket(session, destination, credentials, clock, s3.part_size(expected_bytes))

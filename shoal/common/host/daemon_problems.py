@@ -4,10 +4,7 @@ from datetime import datetime
 from pathlib import Path
 
 from shoal.common.host.host_problems import HostProblems
-from shoal.model.api.host_problems import HostProblem
-
-OF_DAEMON = "daemon/"
-"""With `agent`, `manager` or `etcd`, the ID of the problem that this daemon keeps crashing."""
+from shoal.model.api.host_problems import OF_DAEMON, HostProblem, crash_message
 
 
 def crash_problems(run: Path | str) -> dict[str, HostProblem]:
@@ -26,8 +23,3 @@ def crashing_daemons(run: Path | str, since: datetime | None = None) -> dict[str
         for name, problem in crash_problems(run).items()
         if since is None or (problem.since or since) >= since
     }
-
-
-def crash_message(problem: HostProblem) -> str:
-    """Return the error for a request that a crashing daemon cannot answer."""
-    return f"{problem.title}. {problem.reason} See `journalctl -u shoal` on that host"

@@ -7,6 +7,8 @@ from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.volumes.copy_progress import RunningCopy
 
+OF_DAEMON = "daemon/"
+"""With `agent`, `manager` or `etcd`, the ID of the problem that this daemon keeps crashing."""
 OF_DISK = "disk/"
 """Begins the ID of the problem that a disk refuses writes."""
 DISK_FULL = f"{OF_DISK}full"
@@ -55,3 +57,8 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
     since: datetime | None = None
     file_system: str = ""
     copy: RunningCopy | None = None
+
+
+def crash_message(problem: HostProblem) -> str:
+    """Return the error for a request that a crashing daemon cannot answer."""
+    return f"{problem.title}. {problem.reason} See `journalctl -u shoal` on that host"

@@ -9,6 +9,8 @@ from shoal.model.api.problems import ProblemKind, Severity
 
 MAX_SKEW = timedelta(seconds=60)
 """A larger difference between two hosts' clocks is a problem."""
+TOLERATED_SKEW = timedelta(seconds=2)
+"""`shoal doctor` and an installation warn of a larger difference."""
 SKEW, BEHIND, JUMPED = "clock/skew", "clock/behind", "clock/jumped"
 SET_CLOCK = Remedy(
     label="Set the clock with NTP; Shoal then recovers by itself",

@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from shoal.cli.cluster.installation.firewall_check import firewall_findings
 from shoal.cli.cluster.installation.host_facts import HostFacts
-from shoal.cli.doctor.clock import TOLERATED_SKEW
 from shoal.cli.doctor.finding import Finding, Level
 from shoal.cli.doctor.limits import judge_memory
 from shoal.common.host.config import HostConfig
@@ -16,7 +15,7 @@ from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS
 from shoal.common.host.swarm_ports import beside_swarm
 from shoal.model.api.packages import ARCHITECTURES
 from shoal.model.api.self_test import MEMORY_REMEDY
-from shoal.model.problems.wrong_clocks import MAX_SKEW
+from shoal.model.problems.wrong_clocks import MAX_SKEW, TOLERATED_SKEW
 
 CHECKS = ("system", "disk", "clock", "ports", "firewall", "udp", "self-test")
 """The checks that `--skip-check` can turn into warnings."""

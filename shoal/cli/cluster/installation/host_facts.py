@@ -10,8 +10,7 @@ from msgspec import Struct
 from shoal.cli.client.remote_host import RemoteHost
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.common.host.daemon_problems import OF_DAEMON, crash_message
-from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.host_problems import OF_DAEMON, HostProblem, crash_message
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _SCRIPT = r"""
