@@ -137,7 +137,7 @@ export function InventoryPage(props: InventoryProps) {
       sort: (row) => row.Name,
       cell: name ?? ((row) => row.Tags.join(", ") || shortened(row.Name)),
     },
-    USERS,
+    { ...USERS, minor: Boolean(rowActions) }, // a phone has no room for it beside more buttons
     ...columns,
     CREATED,
     {
