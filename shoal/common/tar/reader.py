@@ -10,6 +10,9 @@ from shoal.common.tar.stream import ChunkStream
 
 _BLOCK: Final = tarfile.BLOCKSIZE
 _MAX_HEADER: Final = 1 << 20
+_MAX_EXTENSIONS: Final = 16
+_MAX_MEMBER_HEADERS: Final = 4 << 20
+"""The bytes of all headers of one member. They hold a sparse file's map of 150,000 pieces."""
 # The header of a file, link, directory or extension as tarfile, GNU tar and Go write it: name,
 # mode, uid, gid, size, time, checksum, type, link, and the prefix of the name.
 _USUAL_HEADER: Final = re.compile(
@@ -30,6 +33,32 @@ class Refused(Exception):
     """The layer or archive is malicious or broken; the message says how."""
 
 
+class _Headers:
+    """The stream while tarfile reads one member's headers, which it keeps in memory whole."""
+
+    def __init__(self, stream: ChunkStream) -> None:
+        self._stream = stream
+        self._size = self._extensions = 0
+        self.seek, self.tell = stream.seek, stream.tell
+
+    def read(self, size: int) -> bytes:
+        self._size += size
+        if self._size > _MAX_MEMBER_HEADERS:
+            raise Refused(
+                f"its archive has a member with over {_MAX_MEMBER_HEADERS} bytes of headers"
+            )
+        return self._stream.read(size)
+
+    def admit_extension(self, size: int) -> None:
+        if not 0 <= size <= _MAX_HEADER:
+            raise Refused(f"its archive has a header of {size} bytes")
+        self._extensions += 1
+        if self._extensions > _MAX_EXTENSIONS:
+            raise Refused(
+                f"its archive has a member with over {_MAX_EXTENSIONS} extended headers"
+            )
+
+
 class _Member(tarfile.TarInfo):
     """A tar header that raises on corruption, which tarfile would treat as the end."""
 
@@ -47,19 +76,14 @@ class _Member(tarfile.TarInfo):
             raise Refused(f"its archive has an unreadable header: {error}") from error
 
     def _proc_pax(self, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
-        return self._check_size()._call_tarfile("_proc_pax", tarfile_)
+        return self._read_extension("_proc_pax", tarfile_)
 
     def _proc_gnulong(self, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
-        return self._check_size()._call_tarfile("_proc_gnulong", tarfile_)
+        return self._read_extension("_proc_gnulong", tarfile_)
 
-    def _call_tarfile(self, method: str, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
+    def _read_extension(self, method: str, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
+        cast("_Headers", tarfile_.fileobj).admit_extension(self.size)
         return cast("tarfile.TarInfo", getattr(super(), method)(tarfile_))
-
-    def _check_size(self) -> "_Member":
-        """Reject large extended headers: tarfile reads them into memory whole."""
-        if not 0 <= self.size <= _MAX_HEADER:
-            raise Refused(f"its archive has a header of {self.size} bytes")
-        return self
 
 
 class ArchiveReader(tarfile.TarFile):
@@ -85,6 +109,18 @@ class ArchiveReader(tarfile.TarFile):
             if not any(key.startswith(_OVERRIDING) for key in self.pax_headers):
                 while (member := self._usual_member()) is not None:
                     yield member
+
+    def next(self) -> tarfile.TarInfo | None:  # type: ignore[explicit-override]  # as above
+        """Let tarfile read the next member's headers, within limits."""
+        file = self.fileobj
+        self.fileobj = cast("IO[bytes]", _Headers(self._stream))
+        try:
+            member = super().next()
+        finally:
+            self.fileobj = file
+        if sum(len(key) + len(value) for key, value in self.pax_headers.items()) > _MAX_HEADER:
+            raise Refused(f"its archive has over {_MAX_HEADER} bytes of global records")
+        return member
 
     def content(self, member: tarfile.TarInfo) -> IO[bytes] | ChunkStream:
         """Return a file to read up to `member.size` bytes of the current regular file from."""

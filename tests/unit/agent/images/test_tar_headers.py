@@ -176,3 +176,34 @@ def test_archive_in_any_pieces_is_read_as_tarfile_reads_it(
         for blob, step in ((archive, 700), (gzip.compress(archive), 1)):
             pieces = (blob[at : at + step] for at in range(0, len(blob), step))
             assert contents(LayerStream(pieces, len(whole))) == expected
+
+
+def long_name(length: int) -> bytes:
+    """Return the GNU extension of a member, without the member."""
+    return tarfile.TarInfo("n" * length).tobuf(tarfile.GNU_FORMAT)[:-512]
+
+
+@pytest.mark.parametrize(("length", "count"), [(200, 2000), (1_000_000, 6)])
+@pytest.mark.parametrize("before", [b"", FIRST], ids=["first member", "later member"])
+def test_chain_of_extended_headers_is_refused(before: bytes, length: int, count: int) -> None:
+    with pytest.raises(Refused, match="a member with"):
+        list(opened(before + long_name(length) * count + FIRST))
+
+
+def test_limits_on_extended_headers_hold_for_each_member_alone() -> None:
+    assert len(list(opened((long_name(150_000) * 2 + FIRST) * 20))) == 20
+
+
+def test_endless_map_of_a_sparse_file_is_refused() -> None:
+    member = tarfile.TarInfo("sparse")
+    member.pax_headers = {"GNU.sparse.major": "1", "GNU.sparse.minor": "0"}
+    numbers = b"%0255d\n" % 10**9 * 20_000
+    with pytest.raises(Refused, match="bytes of headers"):
+        list(opened(FIRST + member.tobuf(tarfile.PAX_FORMAT) + numbers))
+
+
+def test_global_records_do_not_pile_up() -> None:
+    records = ({key: "v" * 600_000} for key in "ab")
+    headers = map(tarfile.TarInfo.create_pax_global_header, records)
+    with pytest.raises(Refused, match="global records"):
+        list(opened(b"".join(header + FIRST for header in headers)))
