@@ -63,7 +63,8 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     assert cluster.containers() == containers
 
     cluster.docker("m1", "node", "update", "--availability=active", "m1")
-    assert "except those of shop_db, which" in run("node", "drain", "--timeout=60s", "w1")
+    said = run("node", "drain", "--timeout=60s", "w1", status=1)
+    assert "some tasks cannot move:\n  shop_db: " in said
     assert cluster.containers_on("m1", "shop_seeded")
     assert not cluster.containers_of("shop_db")
     advice = re.compile(r"shoal (volume move (\w+) --node w1 --to) NODE")
