@@ -6,6 +6,7 @@ large  three nodes and 100 apps. One app has 200,000 files, and a week of logs w
 
 Commands use the manager's socket, and OpenSSH with a round trip of 50 ms. Over SSH, every
 version is reached through the `shoal dial-stdio` of this checkout. A time is the fastest of
-the rounds. The table, on standard error, is sorted by the seconds that an owner loses to the
-peer in a week; `commands.py` and `pages.py` have the assumed uses. Needs an idle machine.
+the rounds, but a command that changes something runs once. The table, on standard error, is
+sorted by the seconds that an owner loses to the peer in a week; `commands.py` and `pages.py`
+have the assumed uses. Needs an idle machine.
 """

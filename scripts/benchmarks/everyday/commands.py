@@ -119,7 +119,11 @@ _CHANGING = (
         note="new bound files",
     ),
     Command(
-        f"shoal deploy {_BOUND}", 10, "find $FILES -size +1G", note="unchanged bound files"
+        f"shoal deploy {_BOUND}",
+        10,
+        "find $FILES -size +1G",
+        before=f"shoal deploy {_BOUND}",  # another version's turn has changed the files
+        note="unchanged bound files",
     ),
     Command(
         "shoal rm --yes bound",
