@@ -22,7 +22,7 @@ from manager.backup.volumes.failed_data import (
     restore_doubt,
     trusting,
 )
-from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
+from manager.backup.volumes.job_tools import MAX_MESSAGE, JobRecord, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.kept_uploads import KeptUploads
 from manager.backup.volumes.leader_turns import LeaderTurns
@@ -36,7 +36,6 @@ from manager.backup.volumes.status import (
     last_backup,
     may_fall_back,
     next_backup_at,
-    record_of,
     schedule_of,
 )
 from manager.backup.volumes.thinning import Thinning
@@ -98,25 +97,17 @@ class BackupJob:
         self._is_being_tested = is_being_tested
         self._thinning = thinning
         self._now = tools.clock.now
+        self._record = JobRecord(tools, volume.key)
         self._pause = ""
-        self._awaited = AwaitedBackup(tools.memory, volume, self._record)
+        self._awaited = AwaitedBackup(tools.memory, volume, self._record.read())
         self._uploads = KeptUploads(tools, volume)
         self._upkeep = RepositoryUpkeep(
             tools, schedule, volume, turns, is_being_tested, thinning, self._uploads
         )
 
-    @property
-    def _record(self) -> VolumeBackupRecord:
-        return record_of(self._tools.memory, self._volume.key, self._now())
-
-    async def _store(self, **fields: object) -> None:
-        await self._tools.update(
-            VolumeBackupRecord, self._volume.key, lambda record: replace(record, **fields)
-        )
-
     async def run(self) -> None:
-        begun = self._record
-        await self._store(started_at=self._now())
+        begun = self._record.read()
+        await self._record.store(started_at=self._now())
         now = self._now()
         is_saved = next_backup_at(self._tools.memory, self._schedule, begun, now) > now
         if is_saved:
@@ -139,7 +130,7 @@ class BackupJob:
                     if not is_saved:  # else the last leader was lost while it cleaned up
                         await self._back_up_or_make_room(repository, begun)
                         is_saved = True
-                    if not (leaves_cleanup or self._record.is_paused):
+                    if not (leaves_cleanup or self._record.read().is_paused):
                         await self._upkeep.verify(repository)
                         await self._upkeep.thin(repository)
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
@@ -148,7 +139,7 @@ class BackupJob:
             text = failure_text(error)
             _log.warning("volume backup failed", volume=self._volume.key, reason=text)
             if is_saved:
-                await self._store(warning=f"old backups were not deleted: {text}")
+                await self._record.store(warning=f"old backups were not deleted: {text}")
             else:
                 await self._end(
                     begun,
@@ -160,7 +151,7 @@ class BackupJob:
                     failures=begun.failures + 1,
                     is_paused=bool(self._pause),
                 )
-        await self._store(started_at=None)
+        await self._record.store(started_at=None)
 
     async def _end(
         self,
@@ -216,7 +207,7 @@ class BackupJob:
         await self._tools.commit.write_decided(
             "backups are gone", lambda: delete(view, RestoreTestRecord, key)
         )
-        await self._store(last=None)
+        await self._record.store(last=None)
         return replace(begun, last=None)
 
     async def _back_up_or_make_room(

@@ -5,10 +5,12 @@ from typing import TypeVar
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.backup.volumes.node_volumes import NodeVolumes
+from manager.backup.volumes.status import record_of
 from manager.backup.volumes.storages import Storages
 from manager.operations.operations import Operations
 from manager.operations.store_writer import WriteChecks
@@ -16,6 +18,7 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.common.host.running_copies import RunningCopies
+from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, first_of
 from shoal.model.objects import KeyedObject
@@ -55,6 +58,22 @@ class JobTools(Struct, frozen=True, kw_only=True):
             return [Update(after)] if after is not None and after != before else []
 
         await self.commit.write_decided(f"progress of {kind.table}", decide)
+
+
+class JobRecord:
+    """Reads and changes the `VolumeBackupRecord` of one copy of a volume."""
+
+    def __init__(self, tools: JobTools, key: str) -> None:
+        self._tools = tools
+        self._key = key
+
+    def read(self) -> VolumeBackupRecord:
+        return record_of(self._tools.memory, self._key, self._tools.clock.now())
+
+    async def store(self, **fields: object) -> None:
+        await self._tools.update(
+            VolumeBackupRecord, self._key, lambda record: replace(record, **fields)
+        )
 
 
 def failure_text(error: Exception) -> str:

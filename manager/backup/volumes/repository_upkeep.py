@@ -4,8 +4,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 
-from msgspec.structs import replace
-
 from manager.backup.due import UPKEEP, due_at
 from manager.backup.storage.checks import Checks
 from manager.backup.storage.repository import Repository
@@ -17,7 +15,7 @@ from manager.backup.volumes.catalog import (
     saved_of_app,
 )
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
-from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
+from manager.backup.volumes.job_tools import MAX_MESSAGE, JobRecord, JobTools
 from manager.backup.volumes.kept_uploads import KeptUploads
 from manager.backup.volumes.leader_turns import LeaderTurns
 from manager.backup.volumes.other_files import with_other_files
@@ -25,15 +23,11 @@ from manager.backup.volumes.restore_test_state import doubt_of, failed_test
 from manager.backup.volumes.status import (
     Schedule,
     last_backup,
-    record_of,
 )
 from manager.backup.volumes.storages import read_saved
 from manager.backup.volumes.thinning import Thinning
 from shoal.common.aio.copy_watch import CopyWatch
 from shoal.common.backup.restic import Snapshot
-from shoal.model.backups.volume_backups import (
-    VolumeBackupRecord,
-)
 from shoal.model.volumes.copy_progress import CopyKind
 
 
@@ -58,15 +52,7 @@ class RepositoryUpkeep:
         self._thinning = thinning
         self._uploads = uploads
         self._now = tools.clock.now
-
-    @property
-    def _record(self) -> VolumeBackupRecord:
-        return record_of(self._tools.memory, self._volume.key, self._now())
-
-    async def _store(self, **fields: object) -> None:
-        await self._tools.update(
-            VolumeBackupRecord, self._volume.key, lambda record: replace(record, **fields)
-        )
+        self._record = JobRecord(tools, volume.key)
 
     def _running(self, kind: CopyKind) -> AbstractAsyncContextManager[CopyWatch]:
         volume = self._volume
@@ -77,7 +63,7 @@ class RepositoryUpkeep:
             await verify(turn)
 
     async def verify(self, repository: Repository) -> None:
-        record = self._record
+        record = self._record.read()
         checks = Checks(
             record.verified_at, record.verifications, record.damage, record.unverified_since
         )
@@ -87,7 +73,7 @@ class RepositoryUpkeep:
             verify = partial(repository.verify, most_bytes=bytes_per_check(view, copies))
             checks = await checks.after(partial(self._check, verify), self._tools.clock)
             warning = f"not verified: {checks.obstacle}" if checks.obstacle else record.warning
-            await self._store(
+            await self._record.store(
                 verified_at=checks.verified_at,
                 verifications=checks.passes,
                 damage=checks.damage[:MAX_MESSAGE],
@@ -108,7 +94,7 @@ class RepositoryUpkeep:
         )
 
     async def thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
-        record, now = self._record, self._now()
+        record, now = self._record.read(), self._now()
         if unpruned_since(self._tools.memory):
             return
         is_unverified = record.damage or record.unverified_since
@@ -131,7 +117,7 @@ class RepositoryUpkeep:
         if prunes:
             async with self._turns.upkeep(), self._running(CopyKind.CLEANUP):
                 await repository.prune()
-            await self._store(pruned_at=now)
+            await self._record.store(pruned_at=now)
             await self._uploads.forget()
 
     def _has_other_volumes(self) -> bool:
