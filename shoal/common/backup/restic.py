@@ -9,6 +9,7 @@ import copy
 import os
 import re
 import shutil
+import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime
@@ -155,6 +156,7 @@ class Restic:
         `on_error_line` gets each line of standard error, of which an error keeps only the end.
         """
         program = _find_restic()
+        began_ns = time.time_ns()
         directories = await asyncio.to_thread(prepare_cache, self._state)
         environment = {"RESTIC_REPOSITORY": self._url, "RESTIC_PASSWORD": self._key}
         environment |= {"PATH": os.environ.get("PATH", os.defpath), **directories, **_TUNING}
@@ -192,7 +194,7 @@ class Restic:
                     for task in tasks:
                         task.cancel()
         finally:
-            await asyncio.to_thread(trim_cache, self._state)
+            await asyncio.to_thread(trim_cache, self._state, began_ns)
 
     async def snapshots(self, *ids: str) -> list[Snapshot]:
         """Return all snapshots, or those of `ids` that can be read; the oldest first."""
