@@ -110,7 +110,7 @@ def test_app_is_restored_into_another_cluster_and_after_its_removal(
     shutil.rmtree(project)
     (repository,) = Path(place).glob("apps/*")
     assert len(list(repository.glob("snapshots/*"))) == 2  # the images, and one definition
-    assert len(list(repository.glob("keys/*"))) == 1  # none for nodes
+    assert len(list(repository.glob("keys/*"))) == 1  # that of the passphrase
 
     restore = ("app", "restore", "shop", "--from", place)
     assert f"--deploy --from {place}" in shoal(hosts, "m2", *restore, "--dry-run")

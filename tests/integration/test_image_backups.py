@@ -221,7 +221,7 @@ async def test_lost_image_returns_after_a_backup_that_could_not_read_it(tmp_path
         assert not (await cluster.back_up()).error
         await cluster.recover()
         assert node.blobs == blobs
-        assert cluster.count("apps/*/keys/*") == 1  # none for nodes
+        assert cluster.count("apps/*/keys/*") == 1  # that of the passphrase
 
 
 @pytest.mark.slow

@@ -11,9 +11,10 @@ from shoal.model.releases import series
 from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem
 from tests.polling import eventually
+from tests.tools import tool
 from tests.upgrade.difference import lost
 from tests.upgrade.release_sandbox import release_sandbox
-from tests.upgrade.switching import restart_with, start_with
+from tests.upgrade.switching import await_connected, restart_with, start_with
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version, since_second
 
@@ -26,6 +27,18 @@ services:
     environment: [RELEASE=%s]
     stop_signal: KILL
     deploy: {update_config: {monitor: 1ms}}
+"""
+WITH_VOLUME = """
+services:
+  web:
+    image: demo/web:1
+    stop_signal: KILL
+    volumes: [data:/data]
+    deploy:
+      labels: {shoal.backup.test: "false"}
+      placement: {constraints: [node.hostname==w1]}
+      update_config: {monitor: 1ms}
+volumes: {data: {}}
 """
 
 
@@ -126,3 +139,25 @@ def test_copy_of_the_first_release_s_state_is_restored(user, release) -> None:
     user.shoal("cluster", "recover", "--force-new-cluster", "--yes")
     check_restored(cluster, "m1", release)
     assert list(lost(before, specs(cluster, "m1"))) == []
+
+
+@pytest.mark.parametrize("newer", ["m1", "w1"])
+def test_volume_is_backed_up_and_restored_during_a_rolling_upgrade(seventh, tmp_path, newer):
+    """Then the leader changes its version, and uses the repository that the other one made."""
+    tool("restic")
+    with release_sandbox(seventh, 1, 1) as cluster:
+        cluster.load("demo-web-1")
+        user = User(cluster, tmp_path / "shop")
+        (user.folder / "compose.yaml").write_text(WITH_VOLUME)
+        user.shoal("deploy")
+        restart_with(cluster, newer, TODAY)
+        await_connected(cluster, "m1")
+        user.exec("shop_web", "sh", "-c", "echo first >/data/row")
+        user.shoal("backup", "schedule", "@yearly", f"--to={tmp_path}/to", "--volumes")
+        first = user.shoal("app", "backups", "shop").splitlines()[1].split()[0]
+        user.exec("shop_web", "sh", "-c", "echo second >/data/row")
+        restart_with(cluster, "m1", seventh if newer == "m1" else TODAY)
+        await_connected(cluster, "m1")
+        user.shoal("app", "backup", "shop")
+        user.shoal("app", "restore", "shop", "--yes", "--backup", first)
+        assert user.exec("shop_web", "cat", "/data/row") == "first"

@@ -1,4 +1,4 @@
-"""Remembers what restic has read from a repository: each run derives a key with scrypt.
+"""Remembers what restic has read from a repository, to save another run of it.
 
 A result is stored under a digest of the passphrase and of the files that it came from, so
 nothing has to invalidate it. It stays in this process's memory.

@@ -118,7 +118,7 @@ class Repositories:
         refusals: list[WrongPassphrase] = []
         for volume in (await self.volumes())[:_PASSPHRASE_TRIALS]:
             try:
-                await self._repository(volume).node_key()
+                await self._repository(volume).check_passphrase()
             except WrongPassphrase as error:
                 refusals.append(error)
             else:

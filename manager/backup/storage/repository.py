@@ -1,7 +1,6 @@
 """One restic repository: keys, access for nodes, retention and verification."""
 
 import asyncio
-import hashlib
 import hmac
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Mapping
 from contextlib import asynccontextmanager, nullcontext
@@ -20,7 +19,6 @@ from manager.backup.storage.repository_files import (
     INDEX,
     KEYS,
     LOCKS,
-    NODE_USER,
     SHORT_ID,
     SNAPSHOTS,
     RepositoryFiles,
@@ -37,6 +35,7 @@ from shoal.common.backup.restic import (
     loopback_url,
     tag_arguments,
 )
+from shoal.common.backup.restic_keys import JobKey
 from shoal.common.backup.stored_size import stored_size
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.random_values import new_hex_id
@@ -54,7 +53,7 @@ from shoal.model.volumes.snapshot_content import DOUBT
 
 _NOTED_DOUBT = {DOUBT: "the data was reported as possibly inconsistent or incomplete"}
 
-_node_keys = Remembered[str](4096)
+_master_keys = Remembered[bytes](4096)
 _snapshots_of_apps = Remembered[list[Snapshot]](1)
 """Each round of backups reads that list. A volume's list changes with every backup."""
 
@@ -65,10 +64,6 @@ class WrongPassphrase(FailedPrecondition):
 
 class RepositoryDamaged(FailedPrecondition):
     """A repository has lost data, unlike one that only cannot be reached."""
-
-
-class _MasterKey(msgspec.Struct, frozen=True):
-    encrypt: str
 
 
 class _Key(msgspec.Struct, frozen=True):
@@ -112,24 +107,20 @@ class Repository:
         async with self._restic(Permission.CREATE) as restic:
             await restic.run("init", "--repository-version", "2")
 
-    async def node_key(self) -> str:
-        """Return the password of the nodes' key; raise `WrongPassphrase`.
+    async def check_passphrase(self) -> None:
+        """Raise `WrongPassphrase` unless the passphrase opens a stored key."""
+        await self._master_key()
 
-        It is derived from the repository's master key, so it is stored nowhere, says nothing
-        about the passphrase, and survives a change of it.
-        """
+    async def _master_key(self) -> bytes:
+        """Open a stored key, which is slow on purpose, unless it was opened before."""
         digest = await self._digest()
-        if (key := _node_keys.get(digest)) is None:
-            key = await self._derive_node_key()
+        if (key := _master_keys.get(digest)) is None:
+            async with self._restic(Permission.MANAGE_KEYS) as restic:
+                printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
+            key = msgspec.json.format(printed[printed.find(b"{") :], indent=-1)
             if await self._digest() == digest:  # else restic may have read other files
-                _node_keys.add(digest, key)
+                _master_keys.add(digest, key)
         return key
-
-    async def _derive_node_key(self) -> str:
-        async with self._restic() as restic:
-            printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
-        master = msgspec.json.decode(printed[printed.find(b"{") :], type=_MasterKey)
-        return hmac.new(master.encrypt.encode(), NODE_USER.encode(), hashlib.sha256).hexdigest()
 
     async def _digest(self, *more: object) -> bytes:
         """Return the digest of all that restic needs to open the repository, and of `more`."""
@@ -140,12 +131,12 @@ class Repository:
     async def opens(self) -> bool:
         """Whether the passphrase opens it."""
         try:
-            await self.node_key()
+            await self.check_passphrase()
         except WrongPassphrase:
             return False
         return True
 
-    async def add_key(self, password: str, user: str = "root") -> None:
+    async def add_key(self, password: str) -> None:
         if password != password.strip():  # restic would trim it
             raise InvalidArgument(
                 "a new passphrase cannot begin or end with white space", field="Passphrase"
@@ -154,16 +145,16 @@ class Repository:
         async def content() -> AsyncIterator[bytes]:
             yield password.encode()
 
-        async with self._restic() as restic:
+        async with self._restic(Permission.MANAGE_KEYS) as restic:
             await restic.run(
-                *("key", "add", "--user", user, "--host", "shoal"),
+                *("key", "add", "--user", "root", "--host", "shoal"),
                 *("--new-password-file", "/dev/stdin"),
                 stdin=content(),
             )
 
     async def delete_own_key(self) -> None:
         """Delete the key that the passphrase opens."""
-        async with self._restic() as restic:
+        async with self._restic(Permission.MANAGE_KEYS) as restic:
             listed = await restic.run("key", "list", "--json", "--no-lock")
         own = [key.id for key in msgspec.json.decode(listed, type=list[_Key]) if key.current]
         for name in await self._files.sizes(KEYS):
@@ -178,15 +169,13 @@ class Repository:
 
         An error of the storage cancels the block and is raised instead.
         """
-        key = await self.node_key()
+        key = JobKey(await self._master_key())
         if write:
             await self._remove_stale_locks()
-        if not await self._files.node_keys():
-            await self.add_key(key, NODE_USER)
         permission = Permission.APPEND if write else Permission.READ
-        async with self._serving(permission) as (server, port, group):
+        async with self._serving(permission, key) as (server, port, group):
             access = RepositoryAccess(
-                tunnel=new_hex_id(), token=server.token, key=key, read_only=not write
+                tunnel=new_hex_id(), token=server.token, key=key.password, read_only=not write
             )
             tunnel = Tunnel(agent_client(agents, node), access.tunnel, port)
             running = group.create_task(tunnel.run(), name="repository tunnel")
@@ -361,16 +350,21 @@ class Repository:
         in_background: bool = False,
         hidden_locks: Collection[str] = (),
     ) -> AsyncIterator[Restic]:
-        """Yield restic on this manager, with the passphrase. It is urgent by default."""
+        """Yield restic on this manager. It is urgent by default.
+
+        Only work on the stored keys gets the passphrase; all other work gets a `JobKey`.
+        """
+        key = None if permission.sees_stored_keys else JobKey(await self._master_key())
+        password = key.password if key else self._passphrase
         try:
             async with (
                 nullcontext() if current_copy() else watched_copy(),  # as for a user's listing
-                self._serving(permission, hidden_locks) as (server, port, _),
+                self._serving(permission, key, hidden_locks) as (server, port, _),
             ):
-                restic = Restic(loopback_url(port, server.token), self._passphrase, self._state)
+                restic = Restic(loopback_url(port, server.token), password, self._state)
                 yield restic if in_background else restic.urgent()
         except ResticError as error:
-            if "wrong password or no key found" in error.output:
+            if key is None and "wrong password or no key found" in error.output:
                 raise WrongPassphrase(
                     f"the passphrase does not open the repository {self.location}: use the one"
                     " that it was created with, add the new one to it with `restic key add`, or"
@@ -382,7 +376,7 @@ class Repository:
 
     @asynccontextmanager
     async def _serving(
-        self, permission: Permission, hidden_locks: Collection[str] = ()
+        self, permission: Permission, key: JobKey | None, hidden_locks: Collection[str] = ()
     ) -> AsyncIterator[tuple[RepositoryServer, int, asyncio.TaskGroup]]:
         """Yield a server and its port. An error of it, or in the group, cancels the block."""
         failures = asyncio.Queue[ClusterError]()
@@ -390,7 +384,9 @@ class Repository:
         async def raise_failure() -> None:
             raise await failures.get()
 
-        server = RepositoryServer(self._files, permission, failures.put_nowait, hidden_locks)
+        server = RepositoryServer(
+            self._files, permission, failures.put_nowait, hidden_locks, key
+        )
         with first_error():
             async with server.listening() as port, asyncio.TaskGroup() as group:
                 watching = group.create_task(raise_failure(), name="storage errors")

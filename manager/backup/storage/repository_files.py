@@ -22,8 +22,8 @@ CONFIG, DATA, INDEX, KEYS, LOCKS, SNAPSHOTS = (
 FILE_NAME = re.compile(r"[0-9a-f]{64}")
 """Every file but the config is named after the SHA-256 of its content."""
 VOLUME_NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}")
-NODE_USER = "shoal-node"
-"""The user name in the key that nodes use."""
+# COMPAT(stored 0.7): these releases stored a key for nodes, which no passphrase opens.
+_NODE_USER = "shoal-node"
 SHORT_ID = 8
 _SIZE_NOTE = re.compile(r"/([0-9a-f]{8})-(\d{1,19})$")
 _DOUBT_NOTE = re.compile(r"/([0-9a-f]{8})$")
@@ -108,19 +108,14 @@ class RepositoryFiles:
             raise InvalidArgument(f"{snapshot_id[:64]!r} is not the ID of a snapshot")
         return f"{self.folder}/doubts{name}"
 
-    async def node_keys(self) -> list[str]:
-        """Return the names of the keys for nodes."""
-        return [name for name, key in (await self._keys()).items() if _is_of_nodes(key)]
+    async def passphrase_keys(self) -> dict[str, bytes]:
+        """Return the key files that a passphrase may open, by name."""
+        keys = {name: await self._read_small(KEYS, name) for name in await self.sizes(KEYS)}
+        return {name: key for name, key in keys.items() if not _is_of_nodes(key)}
 
     async def keys_and_config(self) -> dict[str, bytes]:
         """Return the files that decide whether a passphrase opens the repository, by name."""
-        found = {
-            name: key for name, key in (await self._keys()).items() if not _is_of_nodes(key)
-        }
-        return found | {CONFIG: await self._read_small(CONFIG, "")}
-
-    async def _keys(self) -> dict[str, bytes]:
-        return {name: await self._read_small(KEYS, name) for name in await self.sizes(KEYS)}
+        return await self.passphrase_keys() | {CONFIG: await self._read_small(CONFIG, "")}
 
     async def _read_small(self, kind: str, name: str) -> bytes:
         async with aclosing(self.read(kind, name, 0, _KEY_BYTES)) as chunks:
@@ -133,7 +128,7 @@ class RepositoryFiles:
 
 def _is_of_nodes(key: bytes) -> bool:
     try:
-        return msgspec.json.decode(key, type=_Key).username == NODE_USER
+        return msgspec.json.decode(key, type=_Key).username == _NODE_USER
     except msgspec.MsgspecError:  # restic reports a damaged key
         return False
 

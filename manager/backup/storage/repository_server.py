@@ -29,6 +29,7 @@ from manager.backup.storage.repository_files import (
 )
 from shoal.common.aio.copy_watch import note_activity
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.backup.restic_keys import JobKey
 from shoal.common.backup.storage_full import StorageFull
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
@@ -44,23 +45,29 @@ _CLEANUP_SECONDS = 15.0
 
 
 class Permission(Enum):
-    """What a client may do. Nodes read or append, and see only their own key."""
+    """What a client may do. Nodes read or append."""
 
     READ = auto()
     APPEND = auto()
     MAINTAIN = auto()
     CREATE = auto()
+    MANAGE_KEYS = auto()
 
     @property
     def is_of_node(self) -> bool:
         return self in (Permission.READ, Permission.APPEND)
 
+    @property
+    def sees_stored_keys(self) -> bool:
+        return self in (Permission.CREATE, Permission.MANAGE_KEYS)
+
 
 _WRITABLE = {
     Permission.READ: (),
     Permission.APPEND: (DATA, INDEX, LOCKS, SNAPSHOTS),
-    Permission.MAINTAIN: (DATA, INDEX, LOCKS, SNAPSHOTS, KEYS),
+    Permission.MAINTAIN: (DATA, INDEX, LOCKS, SNAPSHOTS),
     Permission.CREATE: (KEYS, CONFIG),
+    Permission.MANAGE_KEYS: (KEYS, LOCKS),
 }
 
 
@@ -75,6 +82,7 @@ class RepositoryServer:
         fail: is called with an error of the storage. restic would only retry for minutes, and
             then report an HTTP status.
         hidden_locks: restic does not see these locks.
+        key: the only key that a client sees, unless it may see the stored ones.
     """
 
     def __init__(
@@ -83,7 +91,9 @@ class RepositoryServer:
         permission: Permission,
         fail: Callable[[ClusterError], None],
         hidden_locks: Collection[str] = (),
+        key: JobKey | None = None,
     ) -> None:
+        self._job_keys = {key.name: key.content} if key else {}
         self._hidden_locks = hidden_locks
         self._is_full = False
         self.stored_packs = 0
@@ -170,20 +180,17 @@ class RepositoryServer:
         return web.Response()
 
     async def _list(self, kind: str) -> dict[str, int]:
-        sizes = await self._files.sizes(kind)
         if kind == KEYS:
-            of_nodes = await self._files.node_keys()
-            # restic tries the keys in this order, and spends half a second on each.
-            others = () if self._permission.is_of_node else sorted(sizes.keys() - of_nodes)
-            sizes = {name: sizes[name] for name in (*others, *of_nodes) if name in sizes}
-        elif kind == LOCKS:
+            is_stored = self._permission.sees_stored_keys
+            keys = await self._files.passphrase_keys() if is_stored else self._job_keys
+            return {name: len(keys[name]) for name in sorted(keys)}
+        sizes = await self._files.sizes(kind)
+        if kind == LOCKS:
             sizes = {name: sizes[name] for name in sizes if name not in self._hidden_locks}
         self._sizes[kind] = sizes
         return sizes
 
     async def _size(self, kind: str, name: str) -> int | None:
-        if kind == KEYS and self._permission.is_of_node:
-            return (self._sizes.get(kind) or await self._list(kind)).get(name)
         sizes = self._sizes.setdefault(kind, {})
         if kind == LOCKS or name not in sizes:  # other jobs delete their locks
             if (size := await self._files.size(kind, name)) is None:
@@ -192,6 +199,9 @@ class RepositoryServer:
         return sizes[name]
 
     async def _read(self, request: web.BaseRequest, kind: str, name: str) -> web.StreamResponse:
+        if kind == KEYS and not self._permission.sees_stored_keys:
+            key = self._job_keys.get(name)
+            return web.Response(status=404) if key is None else web.Response(body=key)
         if (size := await self._size(kind, name)) is None:
             return web.Response(status=404)
         response, start, end = web.StreamResponse(), 0, size

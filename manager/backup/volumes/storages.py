@@ -77,7 +77,7 @@ class Storages:
     async def saved(self, app: str, source: BackupSource | None) -> list[Saved]:
         """Return the snapshots of an app's volumes.
 
-        Opening a repository takes a second, so only likely ones are read for a deployed app.
+        Each repository takes a run of restic, so only likely ones are read for a deployed app.
         """
         own = {target.name for target in targets_of(self._view, app)}
         is_deployed = bool(self._view.services_of_app(app))

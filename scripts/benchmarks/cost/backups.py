@@ -46,10 +46,12 @@ def measure(others: Others, rounds: int) -> dict[str, Any]:
         compared_hosts(Others(others.commits)) as hosts,
     ):
         sites = {name: _Site(host, Path(directory, name)) for name, host in hosts.items()}
-        for site in sites.values():
+        # Releases up to 0.7 store one more key, so the earlier commits come first.
+        in_order = [sites[name] for name in sorted(sites, key=lambda name: name == SHOAL)]
+        for site in in_order:
             site.deploy()
-            if site is not sites[SHOAL]:
-                site.copy_keys(sites[SHOAL])
+            if site is not in_order[0]:
+                site.copy_keys(in_order[0])
             site.schedule("@yearly", "--volumes", "--to", str(site.destination))
             site.wait_for_backups()
         results = [_round(sites) for _ in range(rounds)]

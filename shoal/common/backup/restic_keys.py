@@ -1,4 +1,7 @@
-"""Tests a passphrase against the keys of a restic repository, on a machine without restic."""
+"""restic's key files: tests a passphrase without restic, and makes the key of one job.
+
+https://restic.readthedocs.io/en/stable/100_references.html#keys-encryption-and-mac
+"""
 
 import asyncio
 import hashlib
@@ -9,8 +12,10 @@ import msgspec
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 from cryptography.hazmat.primitives.poly1305 import Poly1305
+from msgspec.structs import replace
 
 from shoal.common.backup.storage import Storage
+from shoal.common.random_values import random_bytes
 
 _MOST_KEYS = 20
 """restic tries no more."""
@@ -18,6 +23,8 @@ _KEY_BYTES = 64 << 10
 _BLOCK = 16
 _SCRYPT_BYTES = 256 << 20
 _MOST_PASSES = 256
+_SALT_BYTES = 64
+_PASSWORD_BYTES = 32
 
 
 class _KeyFile(msgspec.Struct, frozen=True):
@@ -28,6 +35,26 @@ class _KeyFile(msgspec.Struct, frozen=True):
     p: int
     salt: bytes
     data: bytes
+    kdf: str = "scrypt"
+
+
+class JobKey:
+    """A key file for a repository's master key, given as `restic cat masterkey` prints it.
+
+    The password has 256 random bits and cannot be guessed, so the file asks for scrypt's least
+    work. It is served during one job, and never stored.
+    """
+
+    def __init__(self, master_key: bytes) -> None:
+        self.password = random_bytes(_PASSWORD_BYTES).hex()
+        salt, nonce = random_bytes(_SALT_BYTES), random_bytes(_BLOCK)
+        key = _KeyFile(n=2, r=1, p=1, salt=salt, data=b"")
+        derived = _derive(key, self.password.encode())
+        aes = Cipher(algorithms.AES(derived[:32]), modes.CTR(nonce)).encryptor()
+        encrypted = aes.update(master_key) + aes.finalize()
+        tag = Poly1305.generate_tag(_one_time_key(derived, nonce), encrypted)
+        self.content = msgspec.json.encode(replace(key, data=nonce + encrypted + tag))
+        self.name = hashlib.sha256(self.content).hexdigest()
 
 
 async def opens_repository(storage: Storage, folder: str, passphrase: str) -> bool:
@@ -46,13 +73,21 @@ def _opens_key(content: bytes, passphrase: str) -> bool:
         key = msgspec.json.decode(content, type=_KeyFile)
         if key.p > _MOST_PASSES:
             return False
-        derived = hashlib.scrypt(
-            secret, salt=key.salt, n=key.n, r=key.r, p=key.p, maxmem=_SCRYPT_BYTES, dklen=64
-        )
-        # Poly1305-AES encrypts the nonce as a single block.
-        aes = Cipher(algorithms.AES(derived[32:48]), modes.ECB()).encryptor()  # noqa: S305
-        one_time_key = derived[48:] + aes.update(key.data[:_BLOCK])
+        one_time_key = _one_time_key(_derive(key, secret), key.data[:_BLOCK])
         Poly1305.verify_tag(one_time_key, key.data[_BLOCK:-_BLOCK], key.data[-_BLOCK:])
     except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, InvalidSignature):
         return False
     return True
+
+
+def _derive(key: _KeyFile, secret: bytes) -> bytes:
+    """Return the key for AES-256, followed by the two halves of the key for Poly1305-AES."""
+    return hashlib.scrypt(
+        secret, salt=key.salt, n=key.n, r=key.r, p=key.p, maxmem=_SCRYPT_BYTES, dklen=64
+    )
+
+
+def _one_time_key(derived: bytes, nonce: bytes) -> bytes:
+    # Poly1305-AES encrypts the nonce as a single block.
+    aes = Cipher(algorithms.AES(derived[32:48]), modes.ECB()).encryptor()  # noqa: S305
+    return derived[48:] + aes.update(nonce)

@@ -15,7 +15,7 @@ class RepositoryAccess(FullJSON, frozen=True, kw_only=True):
     Attributes:
         tunnel: the ID under which the manager connects to the agent.
         token: the password of the manager's REST server.
-        key: a restic password that opens only this repository.
+        key: the password of the one restic key that the server shows to this job.
     """
 
     tunnel: str

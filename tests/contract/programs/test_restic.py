@@ -45,7 +45,7 @@ def test_trim_reads_only_the_caches_that_were_opened(tmp_path: Path, monkeypatch
     assert len(list(root.glob("*/data/*"))) == 3
 
 
-@pytest.mark.release
+@pytest.mark.slow
 async def test_restic_stamps_the_cache_that_it_opens(tmp_path: Path) -> None:
     tool("restic")
     restic = Restic(str(tmp_path / "repository"), "key", tmp_path)

@@ -1,6 +1,6 @@
 """Volume repositories with the real restic, from a node through a manager to the storage.
 
-Each restic command spends half a second on its key, so the tests copy one prepared repository.
+Creating a repository takes seconds, so the tests copy one prepared repository.
 """
 
 import asyncio
@@ -30,6 +30,7 @@ from manager.backup.storage.repository_server import Permission, RepositoryServe
 from manager.backup.storage.verification_rounds import PARTS
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.restic import Restic, ResticError, tag_arguments
+from shoal.common.backup.restic_keys import JobKey
 from shoal.common.backup.storage_full import StorageFull
 from shoal.common.clock import SystemClock
 from shoal.model.cluster_backups import Destination
@@ -40,6 +41,7 @@ from shoal.model.errors import (
     NotFound,
     Unavailable,
 )
+from shoal.model.ids import NodeID
 from tests.integration.repository_node import running_node
 from tests.integration.s3_server import KEYS, PREFIX, s3_server
 from tests.polling import until
@@ -208,7 +210,8 @@ async def test_next_backup_reuses_the_packs_of_an_interrupted_one(folder, tmp_pa
                     other.stdin.close
                 )  # restic 0.18 does not end a read for a signal
                 stack.callback(other.terminate)
-                await until(lambda: files_in(folder / "locks"), bool)
+                other.stdin.write(CONTENT)  # more than a pipe holds
+                await other.stdin.drain()  # restic reads only once it has its lock
             await repository.index_uploads()
         await back_up(tmp_path, repository, once(data))
     assert sum(map(len, files_in(folder / "data").values())) < len(data) + 2 * len(CONTENT)
@@ -286,8 +289,11 @@ async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
     async with opened(tmp_path) as repositories:
         with pytest.raises(WrongPassphrase):
             await repositories.check_passphrase()
-    users = [json.loads(key)["username"] for key in files_in(folder / "keys").values()]
-    assert sorted(users) == ["root", "shoal-node"]
+    (key,) = map(json.loads, files_in(folder / "keys").values())
+    assert key["N"] * key["r"] >= 32768 * 8  # restic's least cost, not that of a job's key
+    async with opened(tmp_path) as repositories:
+        with pytest.raises(WrongPassphrase):
+            await (await repositories.open("data")).snapshots()
 
 
 @pytest.mark.slow
@@ -379,6 +385,61 @@ async def test_repeated_backup_runs_restic_only_on_the_node(folder, tmp_path, co
     assert len(files_in(folder / "snapshots")) == 2
 
 
+async def test_jobs_read_no_stored_key_and_store_none(folder, tmp_path, monkeypatch):
+    """restic runs a slow scrypt for each stored key that it reads."""
+    served, read = [], RepositoryServer._read
+
+    async def noting(self, request, kind, name):
+        served.extend([name] if kind == "keys" else [])
+        return await read(self, request, kind, name)
+
+    monkeypatch.setattr(RepositoryServer, "_read", noting)
+    stored = files_in(folder / "keys")
+    async with opened(tmp_path) as repositories:
+        repository = await repositories.open("data")
+        await back_up(tmp_path, repository, once(b"x"))
+        first, _ = await repository.snapshots()
+        async with repository.read_file(first, "stdin") as chunks:
+            assert b"".join([chunk async for chunk in chunks]) == CONTENT
+        await repository.verify(0)
+        await repository.prune()
+    assert len(set(served)) == 5  # one for each job
+    assert set(served).isdisjoint(path.name for path in stored)
+    assert files_in(folder / "keys") == stored
+    assert len(stored) == 1
+
+
+@pytest.mark.slow
+async def test_password_of_a_job_opens_neither_another_job_nor_the_storage(folder, tmp_path):
+    async with opened(tmp_path) as repositories, running_node(tmp_path / "node") as node:
+        repository = await repositories.open("data")
+        async with repository.grant(node, NodeID("node"), write=False) as earlier:
+            pass
+        async with (
+            repository.grant(node, NodeID("node"), write=False) as access,
+            node.tunnels.restic(replace(access, key=earlier.key)) as restic,
+        ):
+            with pytest.raises(ResticError, match="wrong password"):
+                await restic.snapshots()
+    with pytest.raises(ResticError, match="wrong password"):
+        await Restic(str(folder), earlier.key, tmp_path).snapshots()
+
+
+@pytest.mark.slow
+async def test_key_that_an_earlier_release_stored_for_nodes_stays(folder, tmp_path):
+    """A leader of 0.7 uses it again after a failover."""
+    (tmp_path / "password").write_text("of nodes")
+    add = ("key", "add", "--user=shoal-node", f"--new-password-file={tmp_path}/password")
+    await asyncio.to_thread(plain_restic, str(folder), *add)
+    async with opened(tmp_path, passphrase="new") as repositories:
+        await repositories.add_passphrase(PASSPHRASE)
+        await repositories.remove_passphrase(PASSPHRASE)
+        await back_up(tmp_path, await repositories.open("data"), once(b"x"))
+    assert (
+        await Restic(str(folder), "of nodes", tmp_path).run("dump", "latest", "/stdin") == b"x"
+    )
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("change", ["passphrase", "deleted key", "damaged key", "config"])
 async def test_remembered_key_does_not_hide_that_the_passphrase_fails(folder, tmp_path, change):
@@ -394,7 +455,7 @@ async def test_remembered_key_does_not_hide_that_the_passphrase_fails(folder, tm
     passphrase = "other" if change == "passphrase" else PASSPHRASE
     async with opened(tmp_path, passphrase=passphrase) as repositories:
         with pytest.raises(FailedPrecondition):
-            await (await repositories.open("data")).node_key()
+            await (await repositories.open("data")).snapshots()
 
 
 @pytest.mark.slow
@@ -467,7 +528,8 @@ async def test_node_cannot_change_or_delete_files_or_read_the_passphrase_key(
     (folder / "locks" / ("1" * 64)).write_text("of another job")
     before, failures = files_in(folder), []
     files = RepositoryFiles(Directory(tmp_path / "store"), "data")
-    server = RepositoryServer(files, permission, failures.append)
+    key = JobKey(b"{}")
+    server = RepositoryServer(files, permission, failures.append, key=key)
     login = {"Authorization": f"Basic {b64encode(f'shoal:{server.token}'.encode()).decode()}"}
     async with server.listening() as port, aiohttp.ClientSession() as session:
 
@@ -480,11 +542,11 @@ async def test_node_cannot_change_or_delete_files_or_read_the_passphrase_key(
                 return response.status
 
         assert await status("GET", "config", headers={}) == 401
-        for path, content in before.items():
+        assert await status("GET", f"keys/{key.name}") == 200
+        for path in before:
             kind = path.relative_to(folder).parts[0]
             target = kind if kind == "config" else f"{kind}/{path.name}"
-            is_hidden = kind == "keys" and json.loads(content)["username"] != "shoal-node"
-            assert await status("GET", target) == (404 if is_hidden else 200)
+            assert await status("GET", target) == (404 if kind == "keys" else 200)
             assert await status("POST", target, b"other") in (400, 403)
             assert await status("DELETE", target) == 403
         for path, content in files_in(folder / "data").items():  # does not make them its own
