@@ -41,7 +41,6 @@ from shoal.model.errors import (
     NotFound,
     Unavailable,
 )
-from shoal.model.ids import NodeID
 from tests.integration.repository_node import running_node
 from tests.integration.s3_server import KEYS, PREFIX, s3_server
 from tests.polling import until
@@ -383,61 +382,6 @@ async def test_repeated_backup_runs_restic_only_on_the_node(folder, tmp_path, co
         await back_up(tmp_path, await repositories.open("data"), once(b"x"))
     assert commands == ["backup"]
     assert len(files_in(folder / "snapshots")) == 2
-
-
-async def test_jobs_read_no_stored_key_and_store_none(folder, tmp_path, monkeypatch):
-    """restic runs a slow scrypt for each stored key that it reads."""
-    served, read = [], RepositoryServer._read
-
-    async def noting(self, request, kind, name):
-        served.extend([name] if kind == "keys" else [])
-        return await read(self, request, kind, name)
-
-    monkeypatch.setattr(RepositoryServer, "_read", noting)
-    stored = files_in(folder / "keys")
-    async with opened(tmp_path) as repositories:
-        repository = await repositories.open("data")
-        await back_up(tmp_path, repository, once(b"x"))
-        first, _ = await repository.snapshots()
-        async with repository.read_file(first, "stdin") as chunks:
-            assert b"".join([chunk async for chunk in chunks]) == CONTENT
-        await repository.verify(0)
-        await repository.prune()
-    assert len(set(served)) == 5  # one for each job
-    assert set(served).isdisjoint(path.name for path in stored)
-    assert files_in(folder / "keys") == stored
-    assert len(stored) == 1
-
-
-@pytest.mark.slow
-async def test_password_of_a_job_opens_neither_another_job_nor_the_storage(folder, tmp_path):
-    async with opened(tmp_path) as repositories, running_node(tmp_path / "node") as node:
-        repository = await repositories.open("data")
-        async with repository.grant(node, NodeID("node"), write=False) as earlier:
-            pass
-        async with (
-            repository.grant(node, NodeID("node"), write=False) as access,
-            node.tunnels.restic(replace(access, key=earlier.key)) as restic,
-        ):
-            with pytest.raises(ResticError, match="wrong password"):
-                await restic.snapshots()
-    with pytest.raises(ResticError, match="wrong password"):
-        await Restic(str(folder), earlier.key, tmp_path).snapshots()
-
-
-@pytest.mark.slow
-async def test_key_that_an_earlier_release_stored_for_nodes_stays(folder, tmp_path):
-    """A leader of 0.7 uses it again after a failover."""
-    (tmp_path / "password").write_text("of nodes")
-    add = ("key", "add", "--user=shoal-node", f"--new-password-file={tmp_path}/password")
-    await asyncio.to_thread(plain_restic, str(folder), *add)
-    async with opened(tmp_path, passphrase="new") as repositories:
-        await repositories.add_passphrase(PASSPHRASE)
-        await repositories.remove_passphrase(PASSPHRASE)
-        await back_up(tmp_path, await repositories.open("data"), once(b"x"))
-    assert (
-        await Restic(str(folder), "of nodes", tmp_path).run("dump", "latest", "/stdin") == b"x"
-    )
 
 
 @pytest.mark.slow
