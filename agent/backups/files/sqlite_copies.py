@@ -49,7 +49,20 @@ async def copy_databases(
     mounts: FileMounts | None = None,
 ) -> SqliteCopies:
     """Copy a volume's databases into an empty directory. `walk` visits the volume's files."""
-    await _list_candidates(directory / "candidates", walk)
+    if await _list_candidates(directory / "candidates", walk):
+        warnings = await _copy_candidates(volume, directory, mounts)
+    else:
+        warnings = ()
+        await asyncio.to_thread((directory / "copies.json").write_text, "{}")
+    excludes = await in_watched_thread(_write_excludes, volume, directory)
+    paths = await in_watched_thread(_replaced_paths, directory)
+    return SqliteCopies(directory, excludes, warnings, paths)
+
+
+async def _copy_candidates(
+    volume: Path, directory: Path, mounts: FileMounts | None
+) -> tuple[str, ...]:
+    """Return the warnings."""
     command = (
         *isolated_python(_PROGRAM),
         str(volume),
@@ -68,14 +81,11 @@ async def copy_databases(
     if process.returncode:
         reason = printable(errors.decode(errors="replace"))
         raise FailedPrecondition(reason or "the copy of a SQLite database was killed")
-    warnings = tuple(printable(_warning(*json.loads(line))) for line in skipped.splitlines())
-    excludes = await in_watched_thread(_write_excludes, volume, directory)
-    paths = await in_watched_thread(_replaced_paths, directory)
-    return SqliteCopies(directory, excludes, warnings, paths)
+    return tuple(printable(_warning(*json.loads(line))) for line in skipped.splitlines())
 
 
-async def _list_candidates(file: Path, walk: Walk) -> None:
-    """The size of a database is a multiple of a page."""
+async def _list_candidates(file: Path, walk: Walk) -> bool:
+    """Return whether there are any. The size of a database is a multiple of a page."""
     with await asyncio.to_thread(file.open, "w", encoding="ascii") as lines:
 
         def note(path: str, status: os.stat_result) -> None:
@@ -83,6 +93,7 @@ async def _list_candidates(file: Path, walk: Walk) -> None:
                 lines.write(f"{os.fsencode(path).hex()}\n")
 
         await walk(note)
+        return lines.tell() > 0
 
 
 def _replaced_paths(directory: Path) -> frozenset[str]:
