@@ -5,7 +5,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from shoal.common.linux.mountinfo import mounts
+from shoal.common.linux.mountinfo import mount_at
 from shoal.model.volumes.room import DiskRoom
 
 _FULL_FRACTION = 0.01
@@ -47,8 +47,8 @@ def may_share_blocks(directory: Path) -> bool:
 
 
 def _kind_of(directory: Path) -> str:
-    point = file_system_of(directory)
-    return next((m.filesystem for m in reversed(mounts()) if m.mount_point == point), "")
+    mount = mount_at(file_system_of(directory))
+    return mount.filesystem if mount is not None else ""
 
 
 def file_system_of(directory: Path) -> Path:

@@ -57,7 +57,11 @@ def mounts(text: str | None = None) -> list[Mount]:
 
 def unescaped_path(field: str) -> Path:
     """Return the path in a field of the mount table or of fstab."""
-    return Path(_ESCAPED.sub(lambda octal: chr(int(octal[1], 8)), field))
+    return Path(_unescaped(field))
+
+
+def _unescaped(field: str) -> str:
+    return _ESCAPED.sub(lambda octal: chr(int(octal[1], 8)), field)
 
 
 def mount_points_below(directory: Path) -> list[Path]:
@@ -74,9 +78,16 @@ def cgroup_mounts() -> list[Mount]:
     return mounts("\n".join(line for line in lines if " - cgroup" in line))
 
 
+def mount_at(point: Path) -> Mount | None:
+    """Return the topmost mount on a directory, without parsing those of every container."""
+    lines = filter(None, os.fsdecode(_MOUNTINFO.read_bytes()).split("\n"))
+    found = [line for line in lines if _unescaped(line.split(" ", 5)[4]) == str(point)]
+    return mounts(found[-1])[0] if found else None
+
+
 def is_mounted(directory: Path) -> bool:
     """Whether exactly this directory is a mount point; a bind mount counts too."""
-    return any(mount.mount_point == directory for mount in mounts())
+    return mount_at(directory) is not None
 
 
 def filesystem_at(path: Path, among: Iterable[Mount]) -> str:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from shoal.common.linux.mountinfo import filesystem_at, is_mounted, mounts
+from shoal.common.linux.mountinfo import filesystem_at, is_mounted, mount_at, mounts
 
 LINES = """\
 21 1 254:0 / / rw,relatime shared:1 - ext4 /dev/root rw,errors=remount-ro
@@ -46,6 +46,14 @@ def test_filesystem_is_unknown_if_root_is_not_listed() -> None:
 def test_is_mounted_reads_the_real_mount_table() -> None:
     assert is_mounted(Path("/proc"))
     assert not is_mounted(Path("/proc/self"))
+
+
+def test_mount_at_returns_the_topmost_mount_of_exactly_that_path(tmp_path, monkeypatch) -> None:
+    (tmp_path / "info").write_text(LINES)
+    monkeypatch.setattr("shoal.common.linux.mountinfo._MOUNTINFO", tmp_path / "info")
+    points = ("/", "/var/lib", "/mnt/with space")
+    assert [mount_at(Path(point)).filesystem for point in points] == ["ext4", "btrfs", "tmpfs"]
+    assert mount_at(Path("/var")) is None
 
 
 def test_mount_point_may_contain_any_bytes(
