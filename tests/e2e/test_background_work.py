@@ -129,6 +129,7 @@ async def test_restic_that_is_killed_for_memory_says_so(node: Cluster, bench: Be
     bench.create("files", "/v", *SLEEP)
     bench.inside("files", "echo a >/v/a")
     await bench.back_up("files")
+    bench.inside("files", "head -c 40000000 /dev/urandom >/v/b")  # fills restic's buffers
     background = f"{host_cgroup(node, 'files')}/background"
     with (
         memory_limit(background, 16),
