@@ -54,17 +54,22 @@ class TagLookups:
 
     async def present(self, image: Reference, auth: RegistryAuth | None) -> PresentTag:
         """Look up an image's tag, and compare it with the image's digest."""
-        return await self._present(image, auth, self._settings)
+        return await self._present(image, image.tag or DEFAULT_TAG, auth, self._settings)
 
     async def present_to_anyone(self, image: Reference) -> PresentTag:
-        """Do the same without any login, not even that of the host's credential helper."""
-        return await self._present(image, None, replace(self._settings, credential_helpers={}))
+        """Do the same without any login, not even that of the host's credential helper.
+
+        An image without a tag is looked up by its digest: a repository may have no `latest`.
+        """
+        name = image.tag or image.digest or DEFAULT_TAG
+        settings = replace(self._settings, credential_helpers={})
+        return await self._present(image, name, None, settings)
 
     async def _present(
-        self, image: Reference, auth: RegistryAuth | None, settings: RegistrySettings
+        self, image: Reference, name: str, auth: RegistryAuth | None, settings: RegistrySettings
     ) -> PresentTag:
         async with self._open(image, auth, settings, DIGEST_SECONDS) as repository:
-            digest, media_type = await repository.identify(image.tag or DEFAULT_TAG)
+            digest, media_type = await repository.identify(name)
             has_moved = digest != image.digest
             if has_moved and image.digest and media_type in _INDEXES:
                 has_moved = not await _is_platform_of(repository, digest, image.digest)

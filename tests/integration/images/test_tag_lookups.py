@@ -65,6 +65,12 @@ async def test_each_lookup_of_a_tag_is_one_head(lab):
     assert lab.asked == {"HEAD manifest": 2}
 
 
+async def test_public_image_without_a_tag_is_found_by_its_digest(lab):
+    """Many repositories have no tag `latest`, and `NotFound` would mean a private image."""
+    image = parse_reference(f"{lab.host}/x@{sha(OLD)}")
+    assert (await lab.lookups.present_to_anyone(image)).digest == sha(OLD)
+
+
 async def test_digest_of_a_platform_moves_only_when_the_index_drops_it(lab):
     first = lab.put_index(OLD)
     assert not (await lab.present()).has_moved
