@@ -200,6 +200,74 @@ async def test_one_rewrite_in_the_last_read_tears_only_an_open_file(app, is_kept
     assert read.is_torn is is_kept_open
 
 
+async def use_up_repeats(app: App) -> None:
+    for name in ("log", "static/photo"):
+        assert (await app.read(lambda name=name: app.append(name))).may_repeat
+
+
+@pytest.mark.parametrize("is_kept_open", [True, False], ids=["store", "session"])
+@pytest.mark.usefixtures("nothing_is_recent")
+async def test_store_that_is_replaced_in_the_last_read_is_doubted(app, is_kept_open) -> None:
+    def compact() -> None:
+        for name in ("store/data", "store/index"):
+            shutil.copy(app.volume / name, app.volume / "next")
+            (app.volume / "next").rename(app.volume / name)
+        app.step = app.commit
+
+    await use_up_repeats(app)
+    with (app.volume / "store/data").open("r+" if is_kept_open else "r"):
+        read = await app.read(compact)
+    assert ("store/data" in read.doubt, read.may_repeat) == (True, False)
+    assert read.is_torn is is_kept_open
+
+
+@pytest.mark.parametrize("is_rewritten", [True, False], ids=["store", "log"])
+@pytest.mark.usefixtures("nothing_is_recent")
+async def test_open_file_that_grows_once_in_the_last_read_is_compared(app, is_rewritten):
+    def write() -> None:
+        if is_rewritten:
+            app.commit()
+        app.append("store/data")
+        app.append("store/index")
+
+    await use_up_repeats(app)
+    with (app.volume / "store/data").open("r+"):
+        read = await app.read(write)
+    assert ("store/data" in read.doubt, read.is_torn) == (is_rewritten, is_rewritten)
+
+
+@pytest.mark.usefixtures("nothing_is_recent")
+async def test_file_of_the_store_that_vanishes_in_the_last_read_is_doubted(app, monkeypatch):
+    monkeypatch.setattr(reading, "_SMALL_BYTES", 0)
+    await use_up_repeats(app)
+    app.step = app.commit
+    app.commit()
+    read = await app.read((app.volume / "store/old").unlink)
+    assert ("store/old" in read.doubt, read.may_repeat) == (True, False)
+
+
+@pytest.mark.parametrize("is_index", [True, False], ids=["tantivy", "uploads"])
+async def test_meta_json_is_a_commit_only_in_a_tantivy_index(app: App, is_index) -> None:
+    def commit() -> None:
+        app.count += 1
+        (app.volume / f"store/{app.count}.idx").write_text("terms")
+        (app.volume / "store/.tmp").write_text(f"{app.count}.idx")
+        (app.volume / "store/.tmp").rename(app.volume / "store/meta.json")
+        (app.volume / f"store/{app.count - 1}.idx").unlink(missing_ok=True)
+
+    if is_index:
+        (app.volume / "store/.managed.json").write_text("[]")
+    commit()
+    await asyncio.sleep(0.03)
+    assert not (await app.read()).doubt
+    assert (await app.read(commit)).may_repeat is is_index
+    assert not (await app.read(commit)).doubt
+    assert app.pauses == is_index
+    if is_index:
+        assert (app.saved_text("store/meta.json"), app.count) == ("2.idx", 3)
+        assert app.saved_text("store/2.idx") == "terms"
+
+
 async def test_leveldb_is_saved_with_the_tables_that_its_manifest_names(app: App) -> None:
     def compact() -> None:
         app.count += 1

@@ -30,6 +30,8 @@ _MANIFEST = re.compile(r"MANIFEST-\d{6,}|segments_[0-9a-z]+")
 """The file that says which other files a store has. LevelDB, RocksDB and Pebble append to it,
 and Lucene writes a new one at each commit. It fits only the files of the same instant, so each
 change of it counts as a rewrite."""
+_TANTIVY_COMMIT, _TANTIVY_FILES = "meta.json", ".managed.json"
+"""Tantivy replaces the first file at each commit. The second tells it from an upload."""
 Skip = Callable[[str], bool]
 """Whether a path is saved in another way, such as a dump."""
 
@@ -154,7 +156,7 @@ class ChangeWatch:
                 born_ns, before = libc.birth_ns(file), self._watched.get(status.st_ino)
                 # A rename, a new link or a new owner sets only the ctime.
                 was_written = status.st_mtime_ns >= self.began_ns
-                if was_written and _MANIFEST.fullmatch(os.path.basename(path)):
+                if was_written and self._is_manifest(path):
                     rewritten.add(path)
                 elif before is not None and before.born_ns == born_ns:
                     if not self._has_only_grown(file, before):
@@ -168,6 +170,12 @@ class ChangeWatch:
         unclear = frozenset(path for path in has_grown if has_grown[path])
         unwatched = {path: s for path, s in unwatched.items() if path not in rewritten}
         return Changes(frozenset(rewritten), unclear, unwatched)
+
+    def _is_manifest(self, path: str) -> bool:
+        parent, name = os.path.split(path)
+        if name == _TANTIVY_COMMIT:
+            return os.path.lexists(self._volume / parent / _TANTIVY_FILES)
+        return _MANIFEST.fullmatch(name) is not None
 
     def _have_grown(self, files: Mapping[str, os.stat_result]) -> dict[str, bool]:
         """Leave out the files that were empty or missing in the survey."""

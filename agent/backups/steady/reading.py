@@ -53,8 +53,9 @@ class SteadyRead:
         doubt: after the read, why its result may be torn.
         may_repeat: with a doubt, whether another read is likely to do better.
         is_torn: the last read has a doubt, and either no copy was possible, or the file is a
-            store's: it is kept open for writing, or is still being rewritten. A file that was
-            rewritten once and closed, such as a visitor's session, only gives the doubt.
+            store's: it is kept open for writing, or is still being rewritten. A file that is
+            new, or was rewritten once and closed, such as a visitor's session, only gives the
+            doubt.
     """
 
     def __init__(
@@ -72,6 +73,7 @@ class SteadyRead:
         self._watch = ChangeWatch(volume, skips, self._stop)
         self._since_ns = self._watch.began_ns
         self._earlier = lessons.take(volume) or Lesson("", 0, self._since_ns, frozenset(), 0)
+        self._number = self._earlier.reads % MAX_READS + 1
         self._rewritten = self._earlier.rewritten
         self._recent_ns = self._earlier.since_ns - _RECENT_NS
         self._is_surveyed = False
@@ -107,7 +109,9 @@ class SteadyRead:
 
     async def _observe(self) -> set[str]:
         """Note the files that are being rewritten; return all that are changing."""
-        await in_watched_thread(self._watch.watch, self._recent_ns)
+        # No read follows the last, so it must tell a quiet store that grows from a log.
+        since_ns = 0 if self._number == MAX_READS else self._recent_ns
+        await in_watched_thread(self._watch.watch, since_ns)
         if self._watch.is_quiet:
             return set()
         await asyncio.sleep(_OBSERVED_SECONDS)
@@ -166,22 +170,23 @@ class SteadyRead:
             stack.push_async_exit(attempt.pop_all())
 
     async def _judge(self, open_files: OpenFiles) -> None:
-        copy, reads = self._copy, self._earlier.reads % MAX_READS + 1
+        copy, reads = self._copy, self._number
         was_read = copy.shows_original if copy is not None else lambda _: True
         changes = await in_watched_thread(self._watch.among_all, self._since_ns, was_read)
         late = await self._rewritten_now(changes)
-        spoilers = changes.rewritten | (late & changes.unclear)
+        missed = await asyncio.to_thread(copy.missed_entries) if copy is not None else ()
+        spoilers = changes.rewritten.union(late, missed)
         is_last = reads == MAX_READS or self._is_hopeless
-        if not is_last:  # in the last read, these count as new, grown or vanished
-            missed = await asyncio.to_thread(copy.missed_entries) if copy is not None else ()
-            spoilers = spoilers.union(late, changes.unclear, missed)
+        if not is_last:  # in the last read, these count as files that only grow
+            spoilers |= changes.unclear
         if not spoilers:
             return
         self.doubt = self._describe(spoilers)
         self.may_repeat = not is_last
         active = self._watch.active
         kept_open = {path for path in active if active[path].st_ino in open_files.written}
-        has_store = not spoilers.isdisjoint({*kept_open, *late, *self._being_rewritten})
+        stores = {*kept_open, *(late & changes.unclear), *self._being_rewritten}
+        has_store = not spoilers.isdisjoint(stores)
         self.is_torn = self._is_hopeless or (is_last and has_store)
         learned = frozenset((*self._rewritten, *changes.rewritten, *late)[:_MAX_LEARNED])
         reads = reads if self.may_repeat else MAX_READS
