@@ -38,23 +38,22 @@ def service_names(view: View) -> dict[str, datetime]:
 
 
 def app_starts(view: View) -> dict[str, datetime]:
-    """Map the caller's apps that have services to when they were created.
+    """Map the caller's apps that have services to when they were created."""
+    return {app: start for app in caller_apps() if (start := app_start(view, app))}
+
+
+def app_start(view: View, app: str) -> datetime | None:
+    """Return when an app was created; None if it has no services.
 
     An app outlives its first services. Either its networks or its versions may be left from an
     earlier app of that name, so only a time that both go back to counts.
     """
-    starts: dict[str, datetime] = {}
-    for app in caller_apps():
-        times = [service.created_at for service in services_of(view, (app,))]
-        networks = [
-            network.created_at for network in view.networks() if owner_of(network) == app
-        ]
-        versions = [version.created_at for version in view.all_keyed(AppVersion, app)]
-        if times and networks and versions:
-            times.append(max(min(networks), min(versions)))
-        if times:
-            starts[app] = min(times) - _CLOCK_SKEW
-    return starts
+    times = [service.created_at for service in services_of(view, (app,))]
+    networks = [network.created_at for network in view.networks() if owner_of(network) == app]
+    versions = [version.created_at for version in view.all_keyed(AppVersion, app)]
+    if times and networks and versions:
+        times.append(max(min(networks), min(versions)))
+    return min(times) - _CLOCK_SKEW if times else None
 
 
 def _is_of_other_user(problem_id: str) -> bool:

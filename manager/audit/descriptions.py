@@ -54,7 +54,12 @@ from shoal.model.apps.updates import RemovedImages, RolledBackImages, ScheduledU
 from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
-from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
+from shoal.model.backups.app_definitions import (
+    AppArrival,
+    ArrivingServers,
+    DefinitionBackup,
+    RestoredService,
+)
 from shoal.model.backups.former_retentions import FormerRetentions
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.backups.image_verification import ImageVerification
@@ -134,7 +139,7 @@ _NOT_LOGGED = (
     *(AppBinds, AddressPlan, AppEdits, FileImageEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
-    *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
+    *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar, RestoredService),
     *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(KnownDirectories, RepositorySizes, FormerRetentions),

@@ -6,6 +6,7 @@ from datetime import datetime
 import structlog
 from msgspec.structs import replace
 
+from manager.backup import earlier_apps
 from manager.backup.storage.repository import RepositoryDamaged
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.catalog import newest_backup
@@ -42,9 +43,11 @@ _GONE = Tested(failure="the storage no longer has a backup of the volume")
 def request_tests(view: View, app: str, request: RestoreTestRequest, now: datetime) -> Group:
     """Make the tests of an app's volumes due; the status says why the others have none."""
     volumes = scheduled_volumes(view, app, request.volumes, "no backup to test")
+    testable = list(_testable(view, volumes))
+    earlier_apps.check_times(view, app, (last.at for _, last in testable), "test")
     changes = (
         put(view, replace(_record(view, volume, now), requested_at=now))
-        for volume, _ in _testable(view, volumes)
+        for volume, _ in testable
     )
     return Group(tuple(changes), "restore test requested")
 

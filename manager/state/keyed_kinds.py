@@ -56,7 +56,12 @@ from shoal.model.apps.updates import RemovedImages, RolledBackImages, ScheduledU
 from shoal.model.apps.version_ledger import AppLedger
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
-from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, DefinitionBackup
+from shoal.model.backups.app_definitions import (
+    AppArrival,
+    ArrivingServers,
+    DefinitionBackup,
+    RestoredService,
+)
 from shoal.model.backups.backup_work import BackupWork
 from shoal.model.backups.former_retentions import FormerRetentions
 from shoal.model.backups.image_backups import ImageBackup, ImageRestoreFailure
@@ -249,6 +254,7 @@ KINDS = (
     Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.OWNER),
     Kind(DeployerSidecar, Owner.SERVICE, Lifetime.OWNER),
+    Kind(RestoredService, Owner.SERVICE, Lifetime.OWNER),
     Kind(AnonymousVolumes, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(ExposedPorts, Owner.SERVICE, Lifetime.OWNER),
     Kind(TaskMoves, Owner.SERVICE, Lifetime.OWNER),

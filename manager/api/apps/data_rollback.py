@@ -19,7 +19,7 @@ from manager.apps.plan.databases.survey import survey_databases
 from manager.apps.plan.databases.switches import kept_copies, requesting
 from manager.apps.plan.pipeline import Pipeline
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
-from manager.backup import take_over
+from manager.backup import earlier_apps, take_over
 from manager.backup.volume_restore import restore_requests, rights
 from manager.backup.volume_restore.data_rollback import DataRollback, plan_data_rollback
 from manager.backup.volume_restore.room import RestoreRoom
@@ -90,6 +90,7 @@ class DataRollbackHandlers:
         run = ROLLBACK_RUN + operations.ids.new()
         mismatches = await self._mismatches(intent)
         planned = plan_data_rollback(view, history, version, request.backup, now, mismatches)
+        earlier_apps.check_times(view, app, (v.taken_at for v in planned.volumes), "restore")
         nodes = NodeVolumes(self._backend.agents)
         replaced: list[RestoredVolume | DataSwitch] = [*planned.volumes, *planned.switches]
         await rights.check_caller(view, replaced, nodes, operations.checks)

@@ -11,7 +11,7 @@ from manager.api.backups.consent import losses_under_old_leader, refuse
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
-from manager.backup import restore_tests, take_over
+from manager.backup import earlier_apps, restore_tests, take_over
 from manager.backup.definitions.status import definition_statuses, requesting
 from manager.backup.settings.pruning import Losses, pruning_of
 from manager.backup.settings.schedule import check_destination
@@ -63,6 +63,7 @@ class VolumeBackupHandlers:
         return call.json(
             replace(
                 status,
+                volumes=tuple(earlier_apps.visible_states(view, app, status.volumes)),
                 definitions=tuple(definition_statuses(view, now, app)),
                 has_storage=bool(view.all_keyed(BackupSchedule)),
                 unused=() if app else tuple(unused_volumes(view, status.volumes)),
@@ -140,7 +141,9 @@ class VolumeBackupHandlers:
         await self._backend.read(call)
         if (relayed := await self._relay(call, source)) is not None:
             return relayed
-        return call.json(app_backups(await self._storages.saved(call.parts["app"], source)))
+        app = call.parts["app"]
+        saved = await self._storages.saved(app, source)
+        return call.json(app_backups(earlier_apps.visible_snapshots(self._memory, app, saved)))
 
     @handles(shoal_routes.APP_RESTORE_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
@@ -193,6 +196,7 @@ class VolumeBackupHandlers:
         saved = await self._storages.saved(request.from_app or app, request.source)
         if request.source is None:
             saved = with_failed_tests(self._memory, request.from_app or app, saved)
+        saved = rights.usable_snapshots(self._memory, request.from_app or app, request, saved)
         planned = restore_plan.plan_restore(self._memory, app, request, saved)
         nodes = NodeVolumes(self._backend.agents)
         await rights.check_caller(self._memory, planned.volumes, nodes, self._operations.checks)

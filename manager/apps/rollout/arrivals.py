@@ -11,7 +11,7 @@ from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.apps.versions import app_of
-from shoal.model.backups.app_definitions import AppArrival, ArrivingServers
+from shoal.model.backups.app_definitions import AppArrival, ArrivingServers, RestoredService
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.objects import Service
 from shoal.model.volumes.locations import AnonymousVolumes
@@ -43,6 +43,9 @@ def arriving(
         yield insert(PrivateRouteNames(id=key, names=arrival.private_names))
     if by_admin and arrival.is_deployers_sidecar:
         yield insert(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
+    if by_admin and (original := arrival.original_app):
+        key = RestoredService.id_for(service.id)
+        yield insert(RestoredService(id=key, created_at=now, original_app=original))
     rest = {other: found for other, found in record.services.items() if other != name}
     yield Update(replace(record, services=rest)) if rest else Delete(record)
 

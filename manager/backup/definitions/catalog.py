@@ -12,10 +12,30 @@ from manager.backup.storage.repository_retention import expired
 from shoal.common.backup.restic import Snapshot
 from shoal.model.volumes.retention import Retention
 
+_CREATED = "created"
 
-def definition_tags(definition: AppDefinition, digest: str) -> dict[str, str]:
+
+def definition_tags(
+    definition: AppDefinition, digest: str, created: datetime
+) -> dict[str, str]:
     volumes = sorted({volume.name for volume in definition.volumes if not volume.is_excluded})
-    return {"content": digest, **({"volumes": " ".join(volumes)} if volumes else {})}
+    tags = {"content": digest, _CREATED: created.isoformat()}
+    return tags | ({"volumes": " ".join(volumes)} if volumes else {})
+
+
+def app_created_at(definition: Snapshot) -> datetime:
+    """Return when the definition's app was created.
+
+    COMPAT(stored 0.7): Its definitions lack the tag, and show only that the app existed then.
+    """
+    created = definition.tags.get(_CREATED)
+    return datetime.fromisoformat(created) if created else definition.time
+
+
+def is_current(definition: Snapshot, digest: str, created: datetime) -> bool:
+    """Whether a stored definition has this content, and is not that of an earlier app."""
+    existed_at = max(app_created_at(definition), definition.time)
+    return definition.tags.get("content") == digest and created <= existed_at
 
 
 def of_app(definitions: Iterable[Snapshot], app: str) -> list[Snapshot]:

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from manager.backup.definitions.catalog import of_app, valid_at, volume_names
+from manager.backup.definitions.catalog import app_created_at, of_app, valid_at, volume_names
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.storage.repositories import Repositories
 from manager.backup.storage.repository import WrongPassphrase
@@ -13,6 +13,7 @@ from manager.backup.volumes.storages import read_saved
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import app_command
+from shoal.model.backups.app_definitions import OriginalApp
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.formats.wording import first_names, utc_text
 
@@ -31,6 +32,14 @@ class AppBackups(Struct, frozen=True, kw_only=True):
         if (found := next((s for s in self.definitions if s.id == definition), None)) is None:
             raise Conflict("the definition of the plan has been deleted since: try again")
         return found
+
+    def original_of(self, definition: Snapshot) -> OriginalApp | None:
+        """Return the definition's app, unless some later backups are those of another app."""
+        created = app_created_at(definition)
+        existed_at = max(created, definition.time)
+        if any(app_created_at(other) > existed_at for other in self.definitions):
+            return None
+        return OriginalApp(cluster=self.cluster, created_at=created)
 
 
 async def find_backups(

@@ -37,6 +37,7 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.backups.app_definitions import (
     AppArrival,
     ArrivingServers,
+    OriginalApp,
     RestoredPaths,
     ServiceArrival,
 )
@@ -142,6 +143,7 @@ def restore_intent(
     now: datetime,
     stopped: tuple[str, ...] = (),
     anonymous: Mapping[str, RestoredPaths] | None = None,
+    original: OriginalApp | None = None,
 ) -> Restore:
     defined = definition.services
     order = in_order(defined, {name: one.depends_on for name, one in defined.items()})
@@ -151,6 +153,7 @@ def restore_intent(
             anonymous=(anonymous or {}).get(name),
             private_names=one.private_names,
             is_deployers_sidecar=one.is_deployers_sidecar,
+            original_app=original,
         )
         for name, one in defined.items()
     }

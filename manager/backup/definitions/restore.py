@@ -123,8 +123,11 @@ class DefinitionRestore:
             await store_secrets(self._operations, definition, self._now())
             paths = restored_paths(view, app, needed, request.snapshots)
             sealer = self._operations.sealer
+            original = backups.original_of(snapshot)
             intent = replace(
-                intents.restore_intent(definition, sealer, self._now(), intent.stopped, paths),
+                intents.restore_intent(
+                    definition, sealer, self._now(), intent.stopped, paths, original
+                ),
                 confirmed=request.confirmed,
                 request_id=request.request_id or self._operations.ids.new(),
             )

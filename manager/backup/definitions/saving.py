@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.backup.definitions.catalog import (
     definition_tags,
     expired_definitions,
+    is_current,
     of_app,
     volume_names,
 )
@@ -27,6 +28,7 @@ from manager.backup.definitions.status import (
     valid_since,
 )
 from manager.backup.due import UPKEEP, due_at, seconds_until
+from manager.backup.earlier_apps import created_at
 from manager.backup.images.status import images_of, verification_of
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
@@ -157,12 +159,13 @@ class DefinitionBackups:
             async with aclosing(self._tools.nodes.archive(list(on_nodes.values()))) as archive:
                 await repository.add(app, on_nodes.values(), archive)
         digest = digest_of(definition, own)
-        if not earlier or earlier[-1].tags.get("content") != digest:
+        created = created_at(self._view, app, self._view.loaded_cluster().id) or since
+        if not earlier or not is_current(earlier[-1], digest, created):
             if earlier and since <= earlier[-1].time:
                 since = max(
                     self._tools.clock.now(), earlier[-1].time + timedelta(microseconds=1)
                 )
-            tags = definition_tags(definition, digest)
+            tags = definition_tags(definition, digest, created)
             await repository.add_definition(app, since, own.values(), encoded(definition), tags)
             _log.info("definition backed up", app=app)
         if lost:

@@ -32,6 +32,7 @@ from shoal.common.clock import Clock
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.risks import RiskKind
+from shoal.model.backups.app_definitions import OriginalApp
 from shoal.model.backups.recreation import LaterApps, LaterDefinition
 from shoal.model.backups.take_over import TAKE_OVER_COMMAND
 from shoal.model.changes import Change, Group
@@ -128,7 +129,9 @@ class LaterDefinitions:
             definition, notes = intents.fitted(view, later.definition, restored)
             await load_missing_images(self._nodes, later.backups, later.snapshot)
         if await self._deployer.repeated(app, request_id) is None:
-            await self._deploy(definition, request_id)
+            await self._deploy(
+                definition, later.backups.original_of(later.snapshot), request_id
+            )
         if not await wait_until(view, lambda: not running_rollout(view, app), _ROLLOUT_SECONDS):
             raise Unavailable(f"its deploy has not ended: see `shoal ps {app}`")
         rollout = view.keyed(AppRollout, app)
@@ -147,10 +150,14 @@ class LaterDefinitions:
         await self._write(lambda: replaced_apps.keeping(self._view, app))
         return LaterDefinition()
 
-    async def _deploy(self, definition: AppDefinition, request_id: str) -> None:
+    async def _deploy(
+        self, definition: AppDefinition, original: OriginalApp | None, request_id: str
+    ) -> None:
         view, app, operations = self._view, definition.app, self._operations
         stopped = tuple(definition.services)
-        intent = intents.restore_intent(definition, operations.sealer, self._now(), stopped)
+        intent = intents.restore_intent(
+            definition, operations.sealer, self._now(), stopped, original=original
+        )
 
         def removing() -> tuple[Change, ...]:
             return tuple(replaced_apps.removing(view, record_in(view), app))

@@ -2,6 +2,9 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from manager.backup import earlier_apps
+from manager.backup.volume_restore.restore_plan import chosen_snapshots
+from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.restore_targets import NOWHERE
 from manager.backup.volumes.volume_users import services_using
@@ -9,10 +12,11 @@ from manager.operations.store_writer import WriteChecks
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.model.access.privileges import refuse
+from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.apps.data_upgrades import DataSwitch
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backups.volume_backups import RestoredVolume
-from shoal.model.errors import PermissionDenied
+from shoal.model.errors import Conflict, NotFound, PermissionDenied
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
@@ -25,6 +29,24 @@ def specs_using(view: View, volume: str) -> Iterator[ServiceSpec]:
     for spec in filter(None, earlier):
         if any(may_be_same(volume, mount.source) for mount in volume_mounts(spec)):
             yield spec
+
+
+def usable_snapshots(
+    view: View, source: str, request: RestoreRequest, saved: list[Saved]
+) -> list[Saved]:
+    """Return the snapshots that the caller may restore; raise if the request needs others."""
+    visible = earlier_apps.visible_snapshots(view, source, saved)
+    if _has_choice(source, request, saved) and not _has_choice(source, request, visible):
+        raise earlier_apps.refusal(source, "restore")
+    return visible
+
+
+def _has_choice(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> bool:
+    try:
+        chosen_snapshots(source, request, saved)
+    except (NotFound, Conflict):
+        return False
+    return True
 
 
 async def check_caller(

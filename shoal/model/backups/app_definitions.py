@@ -38,17 +38,33 @@ class RestoredPaths(Struct, frozen=True, kw_only=True):
     names: Mapping[str, str]
 
 
+class OriginalApp(Struct, frozen=True, kw_only=True):
+    """The app whose definition was restored. `cluster` is the beginning of its cluster's ID."""
+
+    cluster: str
+    created_at: datetime
+
+
+class RestoredService(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Gives a restored service's app the backups of its original. Keyed by service ID."""
+
+    table = "restored-service"
+    original_app: OriginalApp | None = None
+
+
 class ServiceArrival(Struct, frozen=True, kw_only=True):
     """The records of a restored service, which need its ID and so wait for its creation.
 
     Attributes:
         private_names, is_deployers_sidecar: its `PrivateRouteNames` and `DeployerSidecar`.
+        original_app: for its `RestoredService`.
     """
 
     is_stopped: bool = False
     anonymous: RestoredPaths | None = None
     private_names: tuple[str, ...] = ()
     is_deployers_sidecar: bool = False
+    original_app: OriginalApp | None = None
 
 
 class AppArrival(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -49,12 +49,12 @@ async def test_volume_that_is_a_directory_of_its_host_is_refused(apps):
 @simulated
 async def test_backup_of_a_removed_app_with_the_same_name_needs_an_admin(apps):
     earlier = replace(saved(1), taken_at=apps.now())
-    await asyncio.sleep(1)
+    await asyncio.sleep(10)
     await apps.deploy(app_with("web", on="w1"))
     reader = (apps.memory, "shop", earlier, apps.disks, apps.manager.checks)
     await check_reader(*reader)
     with (
         acting_as(Caller(kind=CallerKind.PERSON, name="dana", role="deployer of shop")),
-        pytest.raises(PermissionDenied, match="earlier app named shop"),
+        pytest.raises(PermissionDenied, match="An admin can read it"),
     ):
         await check_reader(*reader)
