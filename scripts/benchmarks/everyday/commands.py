@@ -10,6 +10,7 @@ ONE_REQUEST = "docker version"
 """The limit for a command that Docker lacks: one request by a compiled client."""
 _UP = "compose up --detach --wait"
 _NEW_VERSION = "echo VERSION=$TURN >.env"
+_ONE_HOUR = "--since 25h --until 24h"
 _BOUND = "--project-directory ../bound"
 
 
@@ -37,7 +38,7 @@ _READING = (
     Command("shoal ps", 50, "compose ps"),
     Command("shoal ps shop", 30, "compose ps"),
     Command("shoal logs --tail 100", 50, "compose logs --tail 100"),
-    Command("shoal logs --since 1h", 20, "compose logs --since 1h"),
+    Command(f"shoal logs {_ONE_HOUR}", 20, f"compose logs {_ONE_HOUR}"),
     Command("shoal logs", 10, "compose logs"),
     Command("shoal logs --grep Traceback", 10, "compose logs | grep Traceback"),
     Command("shoal top", 10, "docker stats --no-stream"),
@@ -87,13 +88,15 @@ _CHANGING = (
     Command(
         "shoal scale web=4",
         2,
-        "compose scale --no-deps web=4",
+        f"{_UP} --scale web=4",
         after="shoal scale web=2",
         peer_after="compose scale --no-deps web=2",
     ),
-    Command("shoal app restart --yes", 3, "compose restart"),
-    Command("shoal app stop --yes", 1, "compose stop"),
-    Command("shoal app start", 1, "compose start"),
+    Command("shoal app restart --yes", 3, f"compose restart && {_UP}"),
+    Command("shoal app stop --yes", 1, "compose stop", after="shoal app start", peer_after=_UP),
+    Command(
+        "shoal app start", 1, _UP, before="shoal app stop --yes", peer_before="compose stop"
+    ),
     Command("shoal app backup", 2, 'on_host "find $FILES -size +1G"', note="unchanged"),
     Command(
         "shoal cp $FILES db:/data/copy",
@@ -129,6 +132,7 @@ _CHANGING = (
         "shoal rm --yes bound",
         1,
         f"compose {_BOUND} down",
+        before=f"shoal deploy {_BOUND}",
         peer_before=f"compose {_BOUND} up --detach --wait",
     ),
 )

@@ -27,8 +27,16 @@ PAGES = {
 
 _NOTE_SHOWN = """{
   let pending = 0;
-  const send = fetch;
-  window.fetch = (...request) => (pending++, send(...request).finally(() => pending--));
+  const count = (owner, name) => {
+    const call = owner[name];
+    owner[name] = function (...words) {
+      pending++;
+      return call.apply(this, words).finally(() => pending--);
+    };
+  };
+  count(window, "fetch");
+  count(Response.prototype, "json");
+  count(Response.prototype, "text");
   const isShown = () =>
     !pending && document.querySelector(".frame h1") && !document.querySelector(".loading");
   window.shown = new Promise((resolve) => {
