@@ -2,6 +2,7 @@
 
 import os
 import re
+import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, redirect_stdout
@@ -75,7 +76,10 @@ def running_sites(size: Size, commits: Sequence[str]) -> Iterator[tuple[dict[str
         write_files(files := work / "files", size.files)
         pythons = {SHOAL: sys.executable}
         for commit in commits:
-            pythons[commit] = str(stack.enter_context(earlier(commit)).python)
+            python = stack.enter_context(earlier(commit)).python
+            build_dashboard = python, python.parents[2] / "scripts/dashboard_bundle.py"
+            subprocess.run(build_dashboard, check=True)
+            pythons[commit] = str(python)
         sites = {
             name: stack.enter_context(shoal_site(python, size, work / name, files))
             for name, python in pythons.items()

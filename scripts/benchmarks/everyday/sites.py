@@ -114,7 +114,7 @@ def shoal_site(python: str, size: Size, work: Path, files: Path) -> Iterator[Sit
         stack.callback(cluster.sandbox, "down", seconds=_TIMEOUT_SECONDS)
         cluster.up(1, size.workers)
         site = Site(stack, cluster, work, files)
-        site.run("shoal ingress on --traefik host")
+        site.run(f"shoal ingress on --traefik {shlex.quote(str(tool('traefik')))}")
         _fill(site, size, "shoal deploy", {"deploy": {"update_config": {"monitor": "1ms"}}})
         _check_logs(site, size, "shoal logs")
         site.run(
