@@ -81,6 +81,7 @@ _CHANGING = (
         "shoal rollback --yes",
         1,
         _UP,
+        before=f"{_NEW_VERSION} && shoal deploy",
         after="shoal deploy",
         peer_before=_NEW_VERSION,
     ),
