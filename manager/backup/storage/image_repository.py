@@ -124,8 +124,7 @@ class ImageRepository:
     async def _add(
         self, name: str, content: AsyncIterable[bytes], tags: Mapping[str, str]
     ) -> None:
-        if not await self.repository.exists():
-            await self.repository.create()
+        await self.repository.create_if_missing()
         await self.repository.add_file(name, content, tags)
 
     async def read_definition(self, snapshot: Snapshot) -> bytes:

@@ -5,12 +5,10 @@
 They are found and opened with the destination and its credentials alone, without the store.
 """
 
-import asyncio
 import unicodedata
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from weakref import WeakValueDictionary
 
 from manager.backup.storage import marks
 from manager.backup.storage.image_repository import ImageRepository
@@ -33,9 +31,6 @@ from shoal.model.stored_causes import Why
 MARK = f"{VOLUMES}.shoal-id"
 _PASSPHRASE_TRIALS = 3
 _MAX_PASSPHRASE_BYTES = 64 << 10
-
-_creating = WeakValueDictionary[str, asyncio.Lock]()
-"""By location: two jobs that created one repository at once would each write its keys."""
 
 
 @asynccontextmanager
@@ -149,9 +144,7 @@ class Repositories:
 
     async def open_or_create(self, volume: str) -> Repository:
         repository = self._repository(volume)
-        async with _creating.setdefault(repository.location, asyncio.Lock()):
-            if not await repository.exists():
-                await repository.create()
+        await repository.create_if_missing()
         return repository
 
     async def clusters(self) -> list[str]:

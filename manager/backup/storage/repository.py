@@ -3,14 +3,16 @@
 import asyncio
 import hmac
 from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Mapping
-from contextlib import asynccontextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, nullcontext
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 import msgspec
 from msgspec.structs import replace
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
+from manager.backup.storage.draft_files import DraftFiles
 from manager.backup.storage.remembered import Remembered
 from manager.backup.storage.repository_files import (
     APPS,
@@ -35,8 +37,9 @@ from shoal.common.backup.restic import (
     loopback_url,
     tag_arguments,
 )
-from shoal.common.backup.restic_keys import JobKey
+from shoal.common.backup.restic_keys import JobKey, new_password, stored_key
 from shoal.common.backup.stored_size import stored_size
+from shoal.common.clock import SystemClock
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.repositories import RepositoryAccess
@@ -53,6 +56,8 @@ from shoal.model.volumes.snapshot_content import DOUBT
 
 _NOTED_DOUBT = {DOUBT: "the data was reported as possibly inconsistent or incomplete"}
 
+_creating = WeakValueDictionary[str, asyncio.Lock]()
+"""By location: two jobs that created one repository at once would each write its keys."""
 _master_keys = Remembered[bytes](4096)
 _snapshots_of_apps = Remembered[list[Snapshot]](1)
 """Each round of backups reads that list. A volume's list changes with every backup."""
@@ -100,12 +105,25 @@ class Repository:
                 )
         return False
 
-    async def create(self) -> None:
-        """Initialize a repository that does not exist."""
-        for key in await self._files.sizes(KEYS):  # of an interrupted attempt
-            await self._files.delete(KEYS, key)
-        async with self._restic(Permission.CREATE) as restic:
+    async def create_if_missing(self) -> None:
+        async with _creating.setdefault(self.location, asyncio.Lock()):
+            if not await self.exists():
+                async with _watched():
+                    await self._create()
+
+    async def _create(self) -> None:
+        """Let restic initialize a draft in memory, so that its own key is never stored."""
+        files = DraftFiles(self._files.folder)
+        draft = Repository(files, self.location, new_password(), self._state)
+        async with draft._restic(Permission.CREATE) as restic:
             await restic.run("init", "--repository-version", "2")
+        key = await _key_file(await draft._open_stored_key(), self._passphrase)
+        if await self.exists():  # another manager has created it meanwhile
+            return
+        for name in await self._files.sizes(KEYS):  # of an interrupted attempt
+            await self._files.delete(KEYS, name)
+        await self._files.write_key(key)
+        await self._files.write(CONFIG, "", files.read(CONFIG, ""))
 
     async def check_passphrase(self) -> None:
         """Raise `WrongPassphrase` unless the passphrase opens a stored key."""
@@ -115,12 +133,15 @@ class Repository:
         """Open a stored key, which is slow on purpose, unless it was opened before."""
         digest = await self._digest()
         if (key := _master_keys.get(digest)) is None:
-            async with self._restic(Permission.MANAGE_KEYS) as restic:
-                printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
-            key = msgspec.json.format(printed[printed.find(b"{") :], indent=-1)
+            key = await self._open_stored_key()
             if await self._digest() == digest:  # else restic may have read other files
                 _master_keys.add(digest, key)
         return key
+
+    async def _open_stored_key(self) -> bytes:
+        async with self._restic(Permission.READ_KEYS) as restic:
+            printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
+        return msgspec.json.format(printed[printed.find(b"{") :], indent=-1)
 
     async def _digest(self, *more: object) -> bytes:
         """Return the digest of all that restic needs to open the repository, and of `more`."""
@@ -137,24 +158,24 @@ class Repository:
         return True
 
     async def add_key(self, password: str) -> None:
-        if password != password.strip():  # restic would trim it
+        if password != password.strip():  # restic trims a password file
             raise InvalidArgument(
                 "a new passphrase cannot begin or end with white space", field="Passphrase"
             )
-
-        async def content() -> AsyncIterator[bytes]:
-            yield password.encode()
-
-        async with self._restic(Permission.MANAGE_KEYS) as restic:
-            await restic.run(
-                *("key", "add", "--user", "root", "--host", "shoal"),
-                *("--new-password-file", "/dev/stdin"),
-                stdin=content(),
-            )
+        async with _watched():
+            key = await _key_file(await self._master_key(), password)
+            name = await self._files.write_key(key)
+        try:
+            await Repository(
+                self._files, self.location, password, self._state
+            ).check_passphrase()
+        except WrongPassphrase:
+            await self._files.delete(KEYS, name)
+            raise
 
     async def delete_own_key(self) -> None:
         """Delete the key that the passphrase opens."""
-        async with self._restic(Permission.MANAGE_KEYS) as restic:
+        async with self._restic(Permission.READ_KEYS) as restic:
             listed = await restic.run("key", "list", "--json", "--no-lock")
         own = [key.id for key in msgspec.json.decode(listed, type=list[_Key]) if key.current]
         for name in await self._files.sizes(KEYS):
@@ -358,7 +379,7 @@ class Repository:
         password = key.password if key else self._passphrase
         try:
             async with (
-                nullcontext() if current_copy() else watched_copy(),  # as for a user's listing
+                _watched(),
                 self._serving(permission, key, hidden_locks) as (server, port, _),
             ):
                 restic = Restic(loopback_url(port, server.token), password, self._state)
@@ -393,3 +414,12 @@ class Repository:
                 with bulk_transfer():
                     yield server, port, group
                 watching.cancel()
+
+
+def _watched() -> AbstractAsyncContextManager[object]:
+    """Watch work that is not part of a watched copy, such as a user's listing."""
+    return nullcontext() if current_copy() else watched_copy()
+
+
+async def _key_file(master_key: bytes, passphrase: str) -> bytes:
+    return await asyncio.to_thread(stored_key, master_key, passphrase, SystemClock().now())

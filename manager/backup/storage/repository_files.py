@@ -1,5 +1,6 @@
 """The files of one restic repository in a `Storage`, laid out as restic's own backends do."""
 
+import hashlib
 import re
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import aclosing
@@ -66,6 +67,12 @@ class RepositoryFiles:
     async def write(self, kind: str, name: str, content: AsyncIterable[bytes]) -> None:
         await self._storage.write(self._path(kind, name), content)
 
+    async def write_key(self, content: bytes) -> str:
+        """Return the key's name."""
+        name = hashlib.sha256(content).hexdigest()
+        await self.write(KEYS, name, _once(content))
+        return name
+
     async def delete(self, kind: str, name: str) -> None:
         await self._storage.delete(self._path(kind, name))
 
@@ -81,7 +88,7 @@ class RepositoryFiles:
         return {note[1]: int(note[2]) for note in notes if note}
 
     async def write_snapshot_size(self, snapshot_id: str, size: int) -> None:
-        await self._storage.write(self._size_note(snapshot_id, size), _nothing())
+        await self._storage.write(self._size_note(snapshot_id, size), _once(b""))
 
     async def delete_snapshot_size(self, snapshot_id: str, size: int) -> None:
         await self._storage.delete(self._size_note(snapshot_id, size))
@@ -98,7 +105,7 @@ class RepositoryFiles:
         return {note[1] for note in notes if note}
 
     async def write_doubt(self, snapshot_id: str) -> None:
-        await self._storage.write(self._doubt_note(snapshot_id), _nothing())
+        await self._storage.write(self._doubt_note(snapshot_id), _once(b""))
 
     async def delete_doubt(self, snapshot_id: str) -> None:
         await self._storage.delete(self._doubt_note(snapshot_id))
@@ -133,5 +140,5 @@ def _is_of_nodes(key: bytes) -> bool:
         return False
 
 
-async def _nothing() -> AsyncIterator[bytes]:
-    yield b""
+async def _once(content: bytes) -> AsyncIterator[bytes]:
+    yield content

@@ -51,7 +51,7 @@ class Permission(Enum):
     APPEND = auto()
     MAINTAIN = auto()
     CREATE = auto()
-    MANAGE_KEYS = auto()
+    READ_KEYS = auto()
 
     @property
     def is_of_node(self) -> bool:
@@ -59,7 +59,7 @@ class Permission(Enum):
 
     @property
     def sees_stored_keys(self) -> bool:
-        return self in (Permission.CREATE, Permission.MANAGE_KEYS)
+        return self in (Permission.CREATE, Permission.READ_KEYS)
 
 
 _WRITABLE = {
@@ -67,7 +67,7 @@ _WRITABLE = {
     Permission.APPEND: (DATA, INDEX, LOCKS, SNAPSHOTS),
     Permission.MAINTAIN: (DATA, INDEX, LOCKS, SNAPSHOTS),
     Permission.CREATE: (KEYS, CONFIG),
-    Permission.MANAGE_KEYS: (KEYS, LOCKS),
+    Permission.READ_KEYS: (LOCKS,),  # restic 0.14 takes a lock to list the keys
 }
 
 

@@ -1,4 +1,4 @@
-"""restic's key files: tests a passphrase without restic, and makes the key of one job.
+"""restic's key files: makes them, and tests a passphrase without restic.
 
 https://restic.readthedocs.io/en/stable/100_references.html#keys-encryption-and-mac
 """
@@ -7,6 +7,8 @@ import asyncio
 import hashlib
 import unicodedata
 from contextlib import aclosing
+from datetime import datetime
+from typing import TypeVar
 
 import msgspec
 from cryptography.exceptions import InvalidSignature
@@ -25,6 +27,8 @@ _SCRYPT_BYTES = 256 << 20
 _MOST_PASSES = 256
 _SALT_BYTES = 64
 _PASSWORD_BYTES = 32
+_STORED_N, _STORED_R, _STORED_P = 1 << 15, 8, 8
+"""32 MiB, the most that restic chooses, and more passes than it chose on an idle server."""
 
 
 class _KeyFile(msgspec.Struct, frozen=True):
@@ -38,6 +42,17 @@ class _KeyFile(msgspec.Struct, frozen=True):
     kdf: str = "scrypt"
 
 
+class _StoredKeyFile(_KeyFile, frozen=True, kw_only=True):
+    """`restic key list` shows these fields."""
+
+    created: datetime
+    username: str = "root"
+    hostname: str = "shoal"
+
+
+_File = TypeVar("_File", bound=_KeyFile)
+
+
 class JobKey:
     """A key file for a repository's master key, given as `restic cat masterkey` prints it.
 
@@ -46,15 +61,35 @@ class JobKey:
     """
 
     def __init__(self, master_key: bytes) -> None:
-        self.password = random_bytes(_PASSWORD_BYTES).hex()
-        salt, nonce = random_bytes(_SALT_BYTES), random_bytes(_BLOCK)
-        key = _KeyFile(n=2, r=1, p=1, salt=salt, data=b"")
-        derived = _derive(key, self.password.encode())
-        aes = Cipher(algorithms.AES(derived[:32]), modes.CTR(nonce)).encryptor()
-        encrypted = aes.update(master_key) + aes.finalize()
-        tag = Poly1305.generate_tag(_one_time_key(derived, nonce), encrypted)
-        self.content = msgspec.json.encode(replace(key, data=nonce + encrypted + tag))
+        self.password = new_password()
+        key = _KeyFile(n=2, r=1, p=1, salt=random_bytes(_SALT_BYTES), data=b"")
+        self.content = msgspec.json.encode(_sealed(key, master_key, self.password))
         self.name = hashlib.sha256(self.content).hexdigest()
+
+
+def new_password() -> str:
+    """Return a password that cannot be guessed."""
+    return random_bytes(_PASSWORD_BYTES).hex()
+
+
+def stored_key(master_key: bytes, passphrase: str, now: datetime) -> bytes:
+    """Return a key file for the storage. Blocking.
+
+    restic would choose the cost by timing the machine, and so a low one while it is busy.
+    """
+    salt = random_bytes(_SALT_BYTES)
+    key = _StoredKeyFile(
+        n=_STORED_N, r=_STORED_R, p=_STORED_P, salt=salt, data=b"", created=now
+    )
+    return msgspec.json.encode(_sealed(key, master_key, passphrase))
+
+
+def _sealed(key: _File, master_key: bytes, password: str) -> _File:
+    derived, nonce = _derive(key, password.encode()), random_bytes(_BLOCK)
+    aes = Cipher(algorithms.AES(derived[:32]), modes.CTR(nonce)).encryptor()
+    encrypted = aes.update(master_key) + aes.finalize()
+    tag = Poly1305.generate_tag(_one_time_key(derived, nonce), encrypted)
+    return replace(key, data=nonce + encrypted + tag)
 
 
 async def opens_repository(storage: Storage, folder: str, passphrase: str) -> bool:

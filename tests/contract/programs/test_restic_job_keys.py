@@ -1,12 +1,15 @@
 """The real restic accepts the key of a job, and the storage keeps only its own keys."""
 
 import asyncio
+import json
 
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.storage.repository_files import RepositoryFiles
 from manager.backup.storage.repository_server import RepositoryServer
 from shoal.common.backup.restic import Restic, ResticError
+from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from tests.contract.programs import test_restic_repositories
 from tests.contract.programs.test_restic_repositories import (
@@ -79,3 +82,36 @@ async def test_key_that_an_earlier_release_stored_for_nodes_stays(folder, tmp_pa
     assert (
         await Restic(str(folder), "of nodes", tmp_path).run("dump", "latest", "/stdin") == b"x"
     )
+
+
+@pytest.mark.slow
+async def test_stored_keys_have_a_fixed_cost_and_plain_restic_opens_them(folder, tmp_path):
+    def costs() -> list[tuple[int, int, int]]:
+        keys = map(json.loads, files_in(folder / "keys").values())
+        return [(key["N"], key["r"], key["p"]) for key in keys]
+
+    assert costs() == [(32768, 8, 8)]
+    async with opened(tmp_path, passphrase="new") as repositories:
+        await repositories.add_passphrase(PASSPHRASE)
+    assert costs() == [(32768, 8, 8)] * 2
+    listed = json.loads(await Restic(str(folder), "new", tmp_path).run("key", "list", "--json"))
+    assert [(key["userName"], key["hostName"]) for key in listed] == [("root", "shoal")] * 2
+    assert all(key["created"].startswith("20") for key in listed)
+
+
+@pytest.mark.slow
+async def test_creation_that_fails_at_the_key_leaves_no_repository(tmp_path, monkeypatch):
+    """A config without a key could be neither opened nor created again."""
+    write = RepositoryFiles.write
+
+    async def failing(self, kind, name, content):
+        if kind == "keys":
+            raise Unavailable("the link is cut")
+        await write(self, kind, name, content)
+
+    monkeypatch.setattr(RepositoryFiles, "write", failing)
+    async with opened(tmp_path) as repositories:
+        with pytest.raises(Unavailable, match="the link is cut"):
+            await repositories.open_or_create("data")
+    assert not files_in(tmp_path / "store")
+    assert not files_in(tmp_path / "manager/restic/tmp")

@@ -288,10 +288,7 @@ async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
     async with opened(tmp_path) as repositories:
         with pytest.raises(WrongPassphrase):
             await repositories.check_passphrase()
-    (key,) = map(json.loads, files_in(folder / "keys").values())
-    # restic has chosen the cost, by the machine's load. A job's key has N = 2 and r = 1.
-    assert key["N"] >= 1024
-    assert key["r"] == 8
+    assert len(files_in(folder / "keys")) == 1
     async with opened(tmp_path) as repositories:
         with pytest.raises(WrongPassphrase):
             await (await repositories.open("data")).snapshots()

@@ -56,6 +56,9 @@ class AppsRepository(Repository):
         self.is_full = self.is_locked = False
         self._count = 0
 
+    async def create_if_missing(self):
+        await self.exists()
+
     async def exists(self):
         if self.is_locked:
             raise WrongPassphrase("the passphrase does not open the repository")
