@@ -50,13 +50,14 @@ _GATED_WEB = _SERVICE | {
 
 
 def routed_web(app: str) -> dict:
-    """Return a service that gets a canary."""
+    """Return a service that gets a canary, and whose file means the same in each release."""
+    update = {"monitor": "1ms", "order": "start-first", "failure_action": "rollback"}
     return {
         "image": "demo/web:1",
         "healthcheck": _GATE,
         "stop_signal": "SIGKILL",
         "x-shoal-domain": f"{app}.localhost:80",
-        "deploy": {"update_config": {"monitor": "1ms", "order": "start-first"}},
+        "deploy": {"update_config": update},
     }
 
 
