@@ -118,11 +118,15 @@ class Repository:
         async with draft._restic(Permission.CREATE) as restic:
             await restic.run("init", "--repository-version", "2")
         key = await _key_file(await draft._open_stored_key(), self._passphrase)
+        leftovers = await self._files.sizes(KEYS)  # of an interrupted attempt
         if await self.exists():  # another manager has created it meanwhile
             return
-        for name in await self._files.sizes(KEYS):  # of an interrupted attempt
+        for name in leftovers:
             await self._files.delete(KEYS, name)
-        await self._files.write_key(key)
+        own = await self._files.write_key(key)
+        if await self.exists():  # those requests can take long, and a write replaces a config
+            await self._files.delete(KEYS, own)
+            return
         await self._files.write(CONFIG, "", files.read(CONFIG, ""))
 
     async def check_passphrase(self) -> None:
