@@ -66,5 +66,5 @@ class SlotFile:
 
 
 def key_of(name: str) -> bytes:
-    """Return what stands for a service's name in a row."""
+    """Return the key that identifies a service in a row."""
     return hashlib.sha256(name.encode()).digest()[:KEY_BYTES]

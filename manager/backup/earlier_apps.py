@@ -26,7 +26,7 @@ def created_at(view: View, app: str, cluster: str) -> datetime | None:
     """
     if (start := app_start(view, app)) is None:
         return None
-    originals = (one for one in _originals(view, app) if cluster.startswith(one.cluster))
+    originals = (found for found in _originals(view, app) if cluster.startswith(found.cluster))
     return min((start, *(original.created_at for original in originals)))
 
 

@@ -71,7 +71,7 @@ class RequestRecorder:
 
     def why_incomplete(self) -> str:
         """Return why this node does not record the requests that it should; "" if it does."""
-        mounts = [one.record.host_config.mounts for one in self._traefiks()]
+        mounts = [traefik.record.host_config.mounts for traefik in self._traefiks()]
         # COMPAT(stored 0.7): An upgrade restarts no Traefik, so it may have the old flags.
         if mounts and not any(mount.target == DIRECTORY for own in mounts for mount in own):
             return (
@@ -81,10 +81,14 @@ class RequestRecorder:
         return self._failure and f"the node cannot store them: {self._failure}"
 
     def _traefiks(self) -> list[Container]:
-        return [one for one in self._engine.registry if one.state.running and is_traefik(one)]
+        return [
+            found
+            for found in self._engine.registry
+            if found.state.running and is_traefik(found)
+        ]
 
     def _follow(self, group: asyncio.TaskGroup, known: dict[int, TraefikProcess]) -> None:
-        running = {one.state.pid: one.record.command for one in self._traefiks()}
+        running = {traefik.state.pid: traefik.record.command for traefik in self._traefiks()}
         for pid in known.keys() - running.keys():
             known.pop(pid).note_exit()
         for pid in running.keys() - known.keys():

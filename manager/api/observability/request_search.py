@@ -49,7 +49,7 @@ def _readable(
     if not caller_is_limited() or selected == NO_SERVICE:
         return selected, ()
     view, checks = backend.operations.memory, backend.operations.checks
-    specs = {one.spec.name: one.spec for one in view.services()}
+    specs = {service.spec.name: service.spec for service in view.services()}
     readable, refused = set[str](), list[str]()
     for name in sorted(selected or specs):
         spec = specs.get(name)

@@ -2,7 +2,7 @@
 
 A migration must not start hours after its deploy has failed, when a node returns. Without
 `restart` or a job's name, a seed cannot be told from a server that waits for its database, so
-it is repeated, and its owner is told.
+it is repeated, and its owner is notified.
 """
 
 from manager.state.lifecycle.restart_policy import ended_by_itself, restart_rule_of
