@@ -58,7 +58,7 @@ _READING = (
     Command("shoal backup status", 3),
     Command("shoal cluster status", 3),
     Command("shoal node ls", 5),
-    Command("shoal dashboard --json", 5),
+    Command("shoal dashboard --json --no-tunnel", 5),
     Command("shoal alerts ls", 2),
     Command("shoal git ls", 2),
     Command("shoal open --no-open", 5),
