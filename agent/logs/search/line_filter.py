@@ -178,7 +178,7 @@ class TaskFilter:
 
 
 def _text(line: LogLine) -> str:
-    # The codec utf-8-sig is written in Python, and takes ten times as long.
+    # The codec utf-8-sig would do this too, but it is written in Python and slow.
     text = line.data.decode(errors="replace").removeprefix("\ufeff").rstrip("\r\n")
     return TERMINAL_CODE.sub("", text) if "\x1b" in text else text
 

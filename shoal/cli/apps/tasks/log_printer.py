@@ -77,6 +77,10 @@ def _task_id(line: LogEntry) -> str:
     return line.task.rpartition(".")[2]
 
 
+def _one_of_each_task(lines: Iterable[LogEntry]) -> Iterable[LogEntry]:
+    return {line.task: line for line in lines}.values()
+
+
 def _data(line: LogEntry) -> bytes:
     return line.data or f"{line.text}\n".encode()
 
@@ -168,8 +172,8 @@ class LogPrinter:
             self._warn(page.warnings)
 
     async def _name_tasks(self, lines: Sequence[LogEntry], *, is_past: bool) -> None:
-        last_lines = {line.task: line for line in lines}.values()
-        new = {_task_id(line): line for line in last_lines if _task_id(line) not in self._names}
+        by_id = {_task_id(line): line for line in _one_of_each_task(lines)}
+        new = {task_id: line for task_id, line in by_id.items() if task_id not in self._names}
         hides_unlisted = is_past and not self._arguments.all
         listable = [source for source in self._sources if source.services]
         for source in listable if new and hides_unlisted else ():
@@ -254,10 +258,9 @@ class LogPrinter:
         return bool(whole) and not replica.startswith(narrowed)
 
     def _print(self, lines: Sequence[LogEntry]) -> None:
-        last_lines = {line.task: line for line in lines}.values()
         names = {
             line.task: self._names[_task_id(line)]
-            for line in last_lines
+            for line in _one_of_each_task(lines)
             if self._is_wanted(_task_id(line))
         }
         prefixes = {task: self._prefix(name) for task, name in names.items()}
