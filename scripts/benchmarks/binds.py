@@ -17,11 +17,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.tools.host import Host, one_host, peak_megabytes
+from scripts.benchmarks.tools.host import MEGABYTE, Host, one_host, peak_megabytes
 from scripts.benchmarks.tools.processor_time import processor_seconds
+from scripts.benchmarks.tools.small_files import write_small_files
 
-MEGABYTE = 1_000_000
-_FILES_PER_DIRECTORY = 500
 _SAMPLE_SECONDS = 0.05
 _BASELINES = {
     "tar_and_hash": "tar -c init | sha256sum",
@@ -74,10 +73,7 @@ def _write_files(project: Path, megabytes: int, files: int) -> None:
     with (project / "init" / "dump.sql").open("wb") as dump:
         for _ in range(megabytes):
             dump.write(os.urandom(MEGABYTE))
-    for number in range(files):
-        folder = project / "init" / str(number // _FILES_PER_DIRECTORY)
-        folder.mkdir(exist_ok=True)
-        (folder / f"file-{number}").write_text(str(number))
+    write_small_files(project / "init", files)
 
 
 def _baseline(script: str, project: Path) -> dict[str, float]:

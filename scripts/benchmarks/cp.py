@@ -19,10 +19,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.tools.host import peak_megabytes
+from scripts.benchmarks.tools.host import peak_megabytes, sandbox_name
+from scripts.benchmarks.tools.small_files import write_small_files
 from tests.e2e.cluster import Cluster, build_images
 
-_FILES_PER_DIRECTORY, _FILE_BYTES = 1000, 200
 _SAMPLE_SECONDS = 0.05
 
 
@@ -35,7 +35,7 @@ class _Cost(NamedTuple):
 def cp(files: int) -> dict[str, Any]:
     """Return the figures for a tenth of `files`, and for all of them."""
     build_images()
-    cluster = Cluster(f"b{os.getpid() % 100000}")
+    cluster = Cluster(sandbox_name())
     try:
         cluster.up(1, 0)
         cluster.load("busybox-latest")
@@ -52,10 +52,7 @@ def _measure(cluster: Cluster, work: Path, files: int) -> dict[str, Any]:
     _shoal(cluster, work, "deploy")
     costs: dict[str, list[_Cost]] = {"upload": [], "download": []}
     for count in (files // 10, files):
-        for number in range(count):
-            folder = work / str(count) / str(number // _FILES_PER_DIRECTORY)
-            folder.mkdir(parents=True, exist_ok=True)
-            (folder / f"file-{number}").write_bytes(os.urandom(_FILE_BYTES))
+        write_small_files(work / str(count), count)
         costs["upload"].append(_shoal(cluster, work, "cp", str(count), "main:/d/"))
         costs["download"].append(_shoal(cluster, work, "cp", f"main:/d/{count}", f"to{count}"))
     tar = _tar_seconds(work, str(files))

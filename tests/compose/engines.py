@@ -199,6 +199,7 @@ def compose_engine(name: str, directory: Path) -> Iterator[Engine]:
         sandbox.sandbox("stop", "m1")
         with docker_daemon(name, "m1", UNPACKED) as daemon:
             hosts = Cluster(name)
+            hosts.plan = sandbox.plan
             hosts.hosts["m1"] = {**sandbox.hosts["m1"], "docker_host": daemon.socket}
             with _watched(Compose(hosts, directory, daemon)) as engine:
                 yield engine

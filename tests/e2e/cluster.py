@@ -5,9 +5,12 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterable, Sequence
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from shoal.cli.sandbox.plan import SandboxPlan
+from shoal.cli.sandbox.registry import Registry
 from tests.polling import eventually
 
 ROOT = Path(__file__).parents[2]
@@ -25,6 +28,10 @@ class Cluster:
         self.name = name
         self.shoal: Sequence[str] = (sys.executable, "-m", "shoal.cli")
         self.hosts: dict[str, dict[str, Any]] = {}
+
+    @cached_property
+    def plan(self) -> SandboxPlan:
+        return Registry(self.run_directory("m1").parents[2]).get(self.name)
 
     def sandbox(self, *words: str, seconds: float = 120) -> str:
         """Run `shoal sandbox WORDS --name NAME` and return its output."""

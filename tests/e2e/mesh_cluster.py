@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, contextmanager
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 
 from typing_extensions import override
@@ -15,8 +15,6 @@ from typing_extensions import override
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.forming import join_cluster, prepare_host
 from shoal.cli.sandbox import mesh_cluster
-from shoal.cli.sandbox.plan import SandboxPlan
-from shoal.cli.sandbox.registry import Registry
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.api.routes import shoal_routes
 from tests.e2e.cluster import Cluster, build_images
@@ -27,10 +25,6 @@ _sandboxes = itertools.count()
 
 class MeshCluster(Cluster):
     """Hosts of a sandbox with `--mesh`. The test machine cannot reach those behind NAT."""
-
-    @cached_property
-    def plan(self) -> SandboxPlan:
-        return Registry(self.run_directory("m1").parents[2]).get(self.name)
 
     def form(self, options: Mapping[str, MeshHostOptions] | None = None) -> None:
         """Form the cluster of a sandbox that was started with `--bare`."""

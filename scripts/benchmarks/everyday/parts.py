@@ -12,9 +12,10 @@ from typing import Any, NamedTuple
 
 from scripts.benchmarks.everyday.commands import COMMANDS, Command
 from scripts.benchmarks.everyday.pages import PAGES, visitor
-from scripts.benchmarks.everyday.sites import Site, Size, compose_site, shoal_site, write_files
+from scripts.benchmarks.everyday.sites import Site, Size, compose_site, shoal_site
 from scripts.benchmarks.tools.comparison import SHOAL, compile_checkout
 from scripts.benchmarks.tools.docker_engine import docker_version
+from scripts.benchmarks.tools.small_files import write_small_files
 from scripts.dashboard_bundle import ensure_bundle
 from shoal.cli.tables import print_table
 from tests.e2e.cluster import build_images
@@ -73,7 +74,7 @@ def running_sites(size: Size, commits: Sequence[str]) -> Iterator[tuple[dict[str
     """Yield a site of each version of Shoal, and that of Docker."""
     with ExitStack() as stack:
         work = Path(stack.enter_context(TemporaryDirectory(prefix="everyday-", dir="/var/tmp")))
-        write_files(files := work / "files", size.files)
+        write_small_files(files := work / "files", size.files)
         pythons = {SHOAL: sys.executable}
         for commit in commits:
             python = stack.enter_context(earlier(commit)).python

@@ -1,7 +1,6 @@
 """The clusters that are measured: the same apps, files and logs on Shoal and on Docker."""
 
 import json
-import os
 import shlex
 import shutil
 import subprocess
@@ -17,7 +16,6 @@ from typing import Any, NamedTuple
 
 from scripts.benchmarks.tools.delay_relay import delay_relay
 from scripts.benchmarks.tools.host import sandbox_name
-from shoal.cli.sandbox.registry import DEFAULT_BASE, Registry
 from shoal.common.clock import SystemClock
 from shoal.model.shoal_labels import RESTORE_TEST
 from tests.compose.engines import compose_engine
@@ -30,7 +28,6 @@ from tests.tools import tool
 
 LOCAL, SSH = CONNECTIONS = ("local", "ssh")
 ROUND_TRIP_SECONDS = 0.05
-_FILES_PER_DIRECTORY, _FILE_BYTES = 1000, 200
 _LOG_LINE = 'INFO 203.0.113.7 "GET /articles/{} HTTP/1.1" 200 5120 0.0021'
 _WEEK = timedelta(days=7)
 _TIMEOUT_SECONDS = 1800
@@ -57,10 +54,8 @@ class Site:
         self.directory.mkdir(parents=True)
         self.files = files
         manager = cluster.hosts["m1"]
-        base = Path(os.environ.get("SHOAL_SANDBOX_DIR", DEFAULT_BASE))
-        plan = Registry(base).get(cluster.name)
         path = f"/usr/bin:/bin:{tool('docker').parent}"
-        self.laptop = stack.enter_context(ssh_hosts(plan, ["m1"], path))
+        self.laptop = stack.enter_context(ssh_hosts(cluster.plan, ["m1"], path))
         port = stack.enter_context(delay_relay((manager["address"], 22), ROUND_TRIP_SECONDS))
         self.laptop.configure_ssh(f"Host m1\n HostName 127.0.0.1\n Port {port}")
         self.urls = {LOCAL: manager["docker_host"], SSH: "ssh://m1"}
@@ -96,13 +91,6 @@ class Site:
         if done.returncode:
             raise SystemExit(f"{line}: {(done.stdout[-2000:] + done.stderr).decode()}")
         return time.monotonic() - began
-
-
-def write_files(folder: Path, files: int) -> None:
-    for number in range(files):
-        directory = folder / str(number // _FILES_PER_DIRECTORY)
-        directory.mkdir(parents=True, exist_ok=True)
-        (directory / f"file-{number}").write_bytes(os.urandom(_FILE_BYTES))
 
 
 @contextmanager
