@@ -16,7 +16,7 @@ from agent.build.builder.mounted_image import MountedImage
 from agent.build.builder.sources import files as sources
 from agent.build.builder.sources.files import Source
 from agent.disk import overlay_attributes
-from agent.engine.files import copy_program
+from agent.engine.files import layer_archive
 from agent.images.image_maker import Draft, ImageMaker
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig
@@ -237,11 +237,11 @@ def test_small_files_are_packed_exactly_as_tarfile_packs_them(
         tarfile.open(fileobj=reference, mode="w|", format=tarfile.PAX_FORMAT) as expected,
     ):
         for name in sorted(os.listdir()):
-            copy_program._add_change(expected, name, request)
-            if copy_program._add_small_file(archive, name, request):
+            layer_archive._add_change(expected, name, request)
+            if layer_archive._add_small_file(archive, name, request):
                 taken.add(name)
             else:
-                copy_program._add_change(archive, name, request)
+                layer_archive._add_change(archive, name, request)
     assert quick.getvalue() == reference.getvalue()
     assert taken == {*plain, *(() if exact_second else ("fraction",))}
 
