@@ -94,7 +94,7 @@ class Repository:
         """Whether a node has uploaded a pack since the repository was opened."""
 
     async def exists(self) -> bool:
-        """Whether it was created. Raises if it has lost its config or its keys."""
+        """Whether it was created. Raises if it has lost its config."""
         if await self._files.size(CONFIG) is not None:
             return True
         for kind in (SNAPSHOTS, INDEX, DATA):
@@ -124,7 +124,9 @@ class Repository:
         for name in leftovers:
             await self._files.delete(KEYS, name)
         own = await self._files.write_key(key)
-        if await self.exists():  # those requests can take long, and a write replaces a config
+        # Those requests can take long, and a write replaces a config. But a config that has no
+        # other key belongs to one of the deleted leftovers, and nothing could open it.
+        if await self.exists() and set(await self._files.sizes(KEYS)) != {own}:
             await self._files.delete(KEYS, own)
             return
         await self._files.write(CONFIG, "", files.read(CONFIG, ""))

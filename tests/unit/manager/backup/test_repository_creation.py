@@ -47,3 +47,21 @@ async def test_repository_that_appears_during_a_slow_request_stays(tmp_path, slo
     await Repository(slow, "slow", "passphrase", tmp_path).create_if_missing()
     assert len(created) == 2
     assert await other.keys_and_config() == created
+
+
+async def test_config_whose_key_was_deleted_as_a_leftover_is_replaced(tmp_path) -> None:
+    own, other = (RepositoryFiles(Directory(tmp_path), "data") for _ in range(2))
+    await other.write_key(b"of the other manager")
+    delete = own.delete
+
+    async def late_config():
+        yield b"of the other manager"
+
+    async def overtaken(kind, name):
+        await other.write(CONFIG, "", late_config())
+        await delete(kind, name)
+
+    own.delete = overtaken
+    await Repository(own, "own", "passphrase", tmp_path).create_if_missing()
+    [key] = (await own.passphrase_keys()).values()
+    assert (await own.keys_and_config())[CONFIG] == key
