@@ -8,5 +8,6 @@ Commands use the manager's socket, and OpenSSH with a round trip of 50 ms. Over 
 version is reached through the `shoal dial-stdio` of this checkout. A time is the fastest of
 the rounds, but a command that changes something runs once. The table, on standard error, is
 sorted by the seconds that an owner loses to the peer in a week; `commands.py` and `pages.py`
-have the assumed uses. Needs an idle machine.
+have the assumed uses. A deploy includes its monitor period of 5 s, which Compose lacks. Needs
+an idle machine.
 """

@@ -1,6 +1,6 @@
 """The timed commands, each beside its peer or its physical limit.
 
-A command is a line for `sh`, which runs in the project `shop`. `$TURN` is new for each run.
+A command is a line for `bash`, which runs in the project `shop`. `$TURN` is new for each run.
 `on_host` runs a line on the manager: over SSH, if the commands use SSH.
 """
 

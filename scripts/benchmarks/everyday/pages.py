@@ -39,7 +39,8 @@ _NOTE_SHOWN = """{
   count(Response.prototype, "text");
   const isShown = () =>
     !pending && document.querySelector(".frame h1") && !document.querySelector(".loading");
-  window.shown = new Promise((resolve) => {
+  window.shown = new Promise((resolve, reject) => {
+    setTimeout(() => reject(new Error(`${location} has not loaded in a minute`)), 60000);
     let since = 0;
     const look = () => {
       since = isShown() ? since || performance.now() : 0;

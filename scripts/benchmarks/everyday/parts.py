@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from scripts.benchmarks.everyday.commands import COMMANDS, Command
 from scripts.benchmarks.everyday.pages import PAGES, visitor
 from scripts.benchmarks.everyday.sites import Site, Size, compose_site, shoal_site
-from scripts.benchmarks.tools.comparison import SHOAL, compile_checkout
+from scripts.benchmarks.tools.comparison import SHOAL, Figures, compile_checkout, take_turns
 from scripts.benchmarks.tools.docker_engine import docker_version
 from scripts.benchmarks.tools.small_files import write_small_files
 from scripts.dashboard_bundle import ensure_bundle
@@ -26,6 +26,7 @@ SIZES = {
     "small": Size(workers=0, apps=1, files=200, log_lines=900),
     "large": Size(workers=2, apps=100, files=200_000, log_lines=604_800),
 }
+_PEER = "peer"
 
 
 class Cases(NamedTuple):
@@ -106,17 +107,26 @@ def measure(sites: Mapping[str, Site], peer: Site, cases: Cases) -> Iterator[Row
 def _command_row(
     sites: Mapping[str, Site], peer: Site, command: Command, connection: str, rounds: int
 ) -> Row:
-    def fastest(site: Site, line: str, before: str, after: str) -> float:
+    def measure_once(name: str) -> Figures:
+        if name == _PEER:
+            site, before, line, after = (
+                peer,
+                command.peer_before,
+                command.peer,
+                command.peer_after,
+            )
+        else:
+            site, before, line, after = sites[name], command.before, command.line, command.after
         site.run(before)
-        seconds = min(site.run(line, connection) for _ in range(rounds))
+        if command.changes:
+            os.sync()  # or it would wait for the files of the site before it
+        took = site.run(line, connection)
         site.run(after)
-        return round(seconds, 3)
+        return {"seconds": round(took, 3)}
 
-    seconds = {
-        name: fastest(site, command.line, command.before, command.after)
-        for name, site in sites.items()
-    }
-    of_peer = fastest(peer, command.peer, command.peer_before, command.peer_after)
+    turns = take_turns([*sites, _PEER], rounds, measure_once)
+    seconds = {name: min(turn[name]["seconds"] for turn in turns) for name in (*sites, _PEER)}
+    of_peer = seconds.pop(_PEER)
     print(f"{command.title}, {connection}: {seconds}, peer: {of_peer}", file=sys.stderr)
     return Row(command.title, connection, seconds, command.peer, of_peer, command.uses)
 

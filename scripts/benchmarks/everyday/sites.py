@@ -80,7 +80,7 @@ class Site:
         }
         began = time.monotonic()
         done = subprocess.run(
-            ["sh", "-c", f'on_host() {{ {on_host} "$1"; }}\n{line}'],
+            ["bash", "-o", "pipefail", "-c", f'on_host() {{ {on_host} "$1"; }}\n{line}'],
             cwd=self.directory,
             env=self.laptop.environment | variables,
             stdin=subprocess.DEVNULL,
