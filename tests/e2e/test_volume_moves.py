@@ -58,6 +58,12 @@ def volumes_of(cluster: Cluster, host: str) -> Path:
     return cluster.run_directory(host).with_name("state") / "volumes"
 
 
+def warnings_beside_downtime(output: str) -> list[str]:
+    """Each move of a volume that a service uses announces its downtime."""
+    warnings = (line for line in output.splitlines() if "warning" in line)
+    return [line for line in warnings if not line.startswith("warning: downtime: service ")]
+
+
 def create_on_worker(cluster: Cluster, name: str, *words: str) -> None:
     docker = partial(cluster.docker, "m1")
     docker("node", "update", "--availability=pause", "m1")
@@ -91,7 +97,7 @@ def test_databases_that_are_written_during_a_move_lose_no_commit(
     )
     eventually(confirmed.read_text, bool, 120)
     said = shoal(pair, "m1", "volume", "move", "pg", "lite", "--to=m1")
-    assert "warning" not in said
+    assert not warnings_beside_downtime(said)
     wanted = set(eventually(confirmed.read_text, lambda text: "m1-" in text, 120).split())
 
     psql = ("exec", container_of(pair, "m1", "db"), "psql", "--username=postgres", "-Atc")
@@ -153,7 +159,7 @@ def test_new_node_has_the_image_before_the_service_stops(pair: Cluster, tmp_path
         said = shoal(
             pair, "m1", "volume", "move", "shop", "--to=m1", "--before=false", status=1
         )
-    assert "warning" not in said
+    assert not warnings_beside_downtime(said)
     pair.docker("m1", "image", "inspect", image)
     pair.docker("m1", "service", "rm", "shop")
 

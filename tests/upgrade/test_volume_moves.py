@@ -7,7 +7,7 @@ import pytest
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster
 from tests.e2e.test_service_volumes import inside
-from tests.e2e.test_volume_moves import create_with_files
+from tests.e2e.test_volume_moves import create_with_files, warnings_beside_downtime
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import await_connected, take
 from tests.upgrade.versions import TODAY, Version
@@ -27,7 +27,7 @@ def test_volume_moves_at_each_stage_of_an_upgrade(cluster: Cluster, seventh: Ver
         cluster.shoal = (str(client.shoal),)
         said = shoal(cluster, "m1", "volume", "move", "data", f"--to={target}")
         assert inside(cluster, target, "data", "md5sum /v/file") == checksum
-        assert "warning" not in said
+        assert not warnings_beside_downtime(said)
 
     create_with_files(cluster, "data")
     checksum = inside(cluster, "w1", "data", "md5sum /v/file")
