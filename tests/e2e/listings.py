@@ -27,6 +27,7 @@ class Listing:
 
 
 _OF_APP = ("--app", APP, "--json")
+_ANONYMOUS_NAME = r"[0-9a-f]{64}"
 COMPARED = {
     "app ls": Listing(ignored="ID"),  # a newer definition has new services
     "ps": Listing((APP, "--json"), ignored="ID"),
@@ -38,11 +39,12 @@ COMPARED = {
     "git ls": Listing(ignored="Polled Paused", masked=r"[\d.]+(?=:\d+/hooks)"),
     "git grants": Listing(("pushed", "--json")),
     # A dump is loaded into other files, and an anonymous volume may get another name.
-    "volume ls": Listing(ignored="ID Nodes Hostname CreatedAt Size", masked=r"[0-9a-f]{64}"),
+    "volume ls": Listing(ignored="ID Nodes Hostname CreatedAt Size", masked=_ANONYMOUS_NAME),
     # Backups are paused until the take-over, and a backup cannot have its own result.
     "backup status": Listing(
         ignored="Now DueAt NextAt Paused State Message AwaitsTakeOver Node Definitions"
-        " LastAt LastLocation Added VerifiedAt RestoreTest"
+        " LastAt LastLocation Added VerifiedAt RestoreTest",
+        masked=_ANONYMOUS_NAME,
     ),
     "ingress status": Listing(ignored="Hosts Advice"),
     "ingress ca": Listing(()),

@@ -200,6 +200,7 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
     status = VolumeBackup(
         app=volume.app,
         volume=volume.name,
+        name_on_node=volume.volume,
         node=volume.hostname,
         services=volume.services,
         state=BackupState.UNSCHEDULED,

@@ -9,7 +9,7 @@ from shoal.model.backups.volume_backups import VolumeBackupRecord
 
 def unused_volumes(view: View, used: Iterable[VolumeBackup]) -> Iterator[VolumeBackup]:
     """Yield the others that have a backup. A volume's record stays as long as the volume."""
-    known = {(volume.volume, volume.node) for volume in used}
+    known = {(volume.name_on_node, volume.node) for volume in used}
     for record in view.all_keyed(VolumeBackupRecord):
         origin, last = record.origin, record.last
         if origin is None or last is None or (origin.volume, origin.hostname) in known:
@@ -17,6 +17,7 @@ def unused_volumes(view: View, used: Iterable[VolumeBackup]) -> Iterator[VolumeB
         yield VolumeBackup(
             app=record.app,
             volume=origin.volume,
+            name_on_node=origin.volume,
             node=origin.hostname,
             state=BackupState.UNSCHEDULED,
             message="no service mounts it",

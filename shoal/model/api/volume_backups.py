@@ -94,6 +94,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
 
     Attributes:
         volume: its name in backups; an anonymous volume is named after its service and path.
+        name_on_node: the name that `docker volume ls` shows.
         services: the full names of the services that mount it.
         message: the reason for a state other than `ok`.
         is_busy: a backup is due or running.
@@ -105,6 +106,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
 
     app: str
     volume: str
+    name_on_node: str = ""
     node: str
     services: tuple[str, ...] = ()
     state: BackupState

@@ -130,6 +130,7 @@ export interface Retention {
 export interface VolumeBackup {
   App: string;
   Volume: string;
+  NameOnNode: string;
   Node: string;
   Services: string[];
   State: "ok" | "waiting" | "failed" | "overdue" | "damaged" | "paused" | "unscheduled" | "excluded";

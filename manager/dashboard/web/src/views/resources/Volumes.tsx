@@ -16,7 +16,7 @@ export default function Volumes() {
   const backups = status && [...status.Volumes, ...status.Unused];
   const replicated = useReplicatedVolumes();
   const backupOf = ({ Name, nodeNames }: Row) =>
-    backups?.find(({ Volume, Node }) => Volume === Name && nodeNames.includes(Node));
+    backups?.find(({ NameOnNode, Node }) => NameOnNode === Name && nodeNames.includes(Node));
   const lastBackup: Column<Row> = {
     title: "Last backup",
     sort: (row) => backupOf(row)?.LastAt ?? "",
