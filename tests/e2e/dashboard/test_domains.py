@@ -73,7 +73,7 @@ def test_wrong_port_and_removed_ingress_are_reported(
     dashboard.press("Apply")
     expect(dashboard.dialog.get_by_role("alert")).to_contain_text("502 Bad Gateway")
     page.unroute(edits)
-    dashboard.press("Close")
+    dashboard.dialog.locator("footer").get_by_role("button", name="Close").click()
     assert cluster.call("m1", "/shoal/v1/apps/store/history")[-1]["Failed"]
 
     visit = ["curl", "-sk", "--noproxy", "*", "-o", "/dev/null", "https://store.test/[1-5]"]

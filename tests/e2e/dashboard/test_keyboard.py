@@ -30,7 +30,7 @@ def test_compose_file_is_edited_and_second_enter_cancels_a_removal(
     keys.press("ArrowDown")
     keys.press("Enter")
     expect(page.get_by_role("log")).to_be_visible()
-    keys.press("4")
+    keys.press("5")
     expect(page.get_by_role("textbox", name="Compose file")).to_be_visible()
     keys.type("e\nenvironment: [BY=keys]")
     keys.press("Control+Enter")
