@@ -30,24 +30,25 @@ def asked() -> Iterator[str]:
 
 
 @pytest.fixture(scope="module")
-def read() -> set[str]:
-    """The names that the source reads, as attributes or with `getattr`."""
-    found = set()
+def unread() -> set[str]:
+    """The fields that the source never reads, as attributes or with `getattr`."""
+    left = set(asked())
     models = {Path(str(module.__file__)) for module in MODELS}
     models.add(ROOT / "shoal/model/formats/json_names.py")  # only defines their JSON names
     for package in ("manager/apps/compose", "shoal/cli/compose"):  # these only set the fields
         models.update((ROOT / package).glob("*.py"))
     for package in ("agent", "manager", "shoal"):
         for file in (ROOT / package).rglob("*.py"):
-            if file in models:
+            text = file.read_text()
+            if file in models or not any(name in text for name in left):
                 continue
-            for part in ast.walk(ast.parse(file.read_text())):
+            for part in ast.walk(ast.parse(text)):
                 if isinstance(part, ast.Attribute):
-                    found.add(part.attr)
+                    left.discard(part.attr)
                 elif isinstance(part, ast.Constant) and isinstance(part.value, str):
-                    found.add(part.value)
-    return found
+                    left.discard(part.value)
+    return left
 
 
-def test_each_request_field_is_read_or_listed_as_without_effect(read: set[str]) -> None:
-    assert set(asked()) - read == WITHOUT_EFFECT.keys()
+def test_each_request_field_is_read_or_listed_as_without_effect(unread: set[str]) -> None:
+    assert unread == WITHOUT_EFFECT.keys()

@@ -28,6 +28,7 @@ class BusySwarm(Client):
         self.spec = body
 
 
+@pytest.mark.looptime
 @pytest.mark.parametrize("conflicts", [_UPDATE_ATTEMPTS - 1, _UPDATE_ATTEMPTS])
 async def test_update_is_repeated_up_to_its_bound_and_then_fails(conflicts: int) -> None:
     swarm, is_too_busy = BusySwarm(conflicts), conflicts == _UPDATE_ATTEMPTS
