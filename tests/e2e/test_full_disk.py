@@ -52,6 +52,8 @@ def test_stop_and_remove_work_on_a_full_disk_and_survive_restart(
     docker("rmi", "another")
     docker("volume", "rm", "unused")
     docker("service", "rm", "goes")
+    # The removal of its container frees room, so the disk is filled only after that.
+    eventually(lambda: docker("ps", "-aq", "--filter", "name=goes."), lambda left: not left)
     disk.fill()
     assert "is full" in disk.docker("m1", "info", check=False)
     assert "no space left" in disk.docker("m1", "run", "--rm", "busybox", "true", check=False)
