@@ -126,10 +126,13 @@ class Repository:
         own = await self._files.write_key(key)
         # Those requests can take long, and a write replaces a config. But a config that has no
         # other key belongs to one of the deleted leftovers, and nothing could open it.
-        if await self.exists() and set(await self._files.sizes(KEYS)) != {own}:
+        if await self.exists() and not (leftovers and await self._has_only_key(own)):
             await self._files.delete(KEYS, own)
             return
         await self._files.write(CONFIG, "", files.read(CONFIG, ""))
+
+    async def _has_only_key(self, name: str) -> bool:
+        return set(await self._files.sizes(KEYS)) == {name}
 
     async def check_passphrase(self) -> None:
         """Raise `WrongPassphrase` unless the passphrase opens a stored key."""
