@@ -97,6 +97,7 @@ def test_databases_that_are_written_during_a_move_lose_no_commit(
     )
     eventually(confirmed.read_text, bool, 120)
     said = shoal(pair, "m1", "volume", "move", "pg", "lite", "--to=m1")
+    assert "warning: downtime: service db:" in said
     assert not warnings_beside_downtime(said)
     wanted = set(eventually(confirmed.read_text, lambda text: "m1-" in text, 120).split())
 

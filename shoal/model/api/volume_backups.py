@@ -93,7 +93,8 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
     """The backup state of one volume on one node.
 
     Attributes:
-        volume: its name in backups; an anonymous volume is named after its service and path.
+        volume: its name in backups; an anonymous volume is named after its service and path,
+            unless it is unused.
         name_on_node: the name that `docker volume ls` shows.
         services: the full names of the services that mount it.
         message: the reason for a state other than `ok`.
