@@ -1,6 +1,6 @@
 """The release check: all of CI, and the slow tests of what a user could not undo.
 
-It must end within 90 minutes on 2 cores, and takes about 70. So a test joins only when others
+It must end within 90 minutes on 2 cores, and takes about 65. So a test joins only when others
 leave; each test's time is in `build/test-results`. The extended tier has all other tests.
 """
 
