@@ -102,7 +102,7 @@ def test_short_tier_and_rest_run_each_test_of_ci_once():
             (file, step.markers)
             for step in steps
             for file in (files_of([step]) if step.is_pytest else [step.title])
-            if f"--ignore={file}" not in step.command
+            if not any(f"--ignore={p}" in step.command for p in (file, *Path(file).parents))
         )
 
     assert selections([*short_tier(), *rest_tier()]) == selections(ci_tier())

@@ -87,13 +87,12 @@ STATIC = (
     Step("static", "types", ("mypy", "--num-workers=auto")),
     Step("static", "imports", ("lint-imports",)),
 )
-UNIT = pytest_step(
-    "unit",
+_UNIT_OPTIONS = (
     "-nauto",
     "--dist=worksteal",
     "--hypothesis-profile=ci",  # no deadlines, which a busy machine would miss
-    folders=["architecture", "properties", "unit"],
 )
+UNIT = pytest_step("unit", *_UNIT_OPTIONS, folders=["architecture", "properties", "unit"])
 SIMULATION_OPTIONS = ("-nauto", "--maxschedchunk=2", "--timeout=1200")
 _SIMULATION = pytest_step("simulation", *SIMULATION_OPTIONS)
 _INTEGRATION = pytest_step("integration", folders=["contract", "integration"])
@@ -125,10 +124,15 @@ _COMPATIBILITY = replace(
     pytest_step("unit", "-nauto", "--dist=loadfile", folders=_COMPATIBILITY_FILES),
     title="compatibility",
 )
+# Most of these run a whole manager, so they take as long as all other unit tests together.
+_APP_FOLDERS = ["unit/manager/apps", "unit/manager/backup"]
+_APPS = replace(
+    pytest_step("unit", *_UNIT_OPTIONS, folders=_APP_FOLDERS), title="apps and backups"
+)
 _SHORT = (
     # The other steps use the processor time in which these wait for their daemons.
     *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
-    *(*STATIC, _without(UNIT, _COMPATIBILITY_FILES), alone(_MAIN)),
+    *(*STATIC, _without(UNIT, [*_COMPATIBILITY_FILES, *_APP_FOLDERS]), alone(_MAIN)),
 )
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
 
@@ -148,7 +152,7 @@ def rest_tier(*, full: bool = False) -> list[Step]:
         for step in _CI
         if step.part not in ("static", "unit")
     )
-    return [_in_form(step, full=full) for step in (_COMPATIBILITY, *others)]
+    return [_in_form(step, full=full) for step in (_APPS, _COMPATIBILITY, *others)]
 
 
 def ci_tier(
