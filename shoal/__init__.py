@@ -4,7 +4,7 @@ import os
 import sys
 from types import TracebackType
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 if sys.platform == "win32":
     sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")

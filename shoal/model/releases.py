@@ -11,7 +11,7 @@ from shoal.model.objects import KeyedObject
 STATE_FORMAT = 1
 """The newest format of stored records that this version reads."""
 
-OLDEST_VERSION = "0.7.0"
+OLDEST_VERSION = "0.8.0"
 """The oldest version that runs beside this one. The data of every earlier version opens."""
 
 CLUSTER_FORMAT = "cluster"

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 from tests.runner.plan import Step, alone, parallel, pytest_step, rest_tier, short_tier
 
-LAST = "seventh"
+LAST = "eighth"
 """The last release's fixture in `tests/upgrade/versions.py`."""
 
 CHOSEN = (

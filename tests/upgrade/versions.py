@@ -35,6 +35,8 @@ SIXTH = "3897fb76e"
 """Version 0.6.0, which adds first starts, rolled-back images and marks of doubt on backups."""
 SEVENTH = "dc1f26c59"
 """Version 0.7.0, which adds the history of jobs, and the work of interrupted backups."""
+EIGHTH = "ded251078"
+"""Version 0.8.0, which adds consent to risky changes, and the records of requests."""
 RELEASES = {
     FIRST: "0.1.0",
     SECOND: "0.2.0",
@@ -43,6 +45,7 @@ RELEASES = {
     FIFTH: "0.5.0",
     SIXTH: "0.6.0",
     SEVENTH: "0.7.0",
+    EIGHTH: "0.8.0",
 }
 """The released commits, with their versions."""
 
@@ -120,8 +123,13 @@ def seventh(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return _cached(SEVENTH, tmp_path_factory)
 
 
-_OLDER = ("first", "second", "third", "fourth", "fifth", "sixth")
-_FIXTURES = [*(pytest.param(name, marks=pytest.mark.slow) for name in _OLDER), "seventh"]
+@pytest.fixture(scope="session")
+def eighth(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(EIGHTH, tmp_path_factory)
+
+
+_OLDER = ("first", "second", "third", "fourth", "fifth", "sixth", "seventh")
+_FIXTURES = [*(pytest.param(name, marks=pytest.mark.slow) for name in _OLDER), "eighth"]
 since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
 """Leaves 0.1 out of a test's `release`."""
 since_third = pytest.mark.parametrize("release", _FIXTURES[2:], indirect=True)

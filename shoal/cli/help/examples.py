@@ -178,7 +178,7 @@ shoal alerts set --delay 5m
 shoal audit --since 2h shop
 shoal upgrade status
 shoal upgrade finish
-shoal upgrade check 0.8.0
+shoal upgrade check 0.9.0
 shoal install
 shoal uninstall
 shoal doctor

@@ -40,7 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             add_json_argument(action)
         add_connection_arguments(action)
     check = add_command(actions, "check", "check whether this host can install a version")
-    check.add_argument("version", metavar="VERSION", help="such as 0.8.0")
+    check.add_argument("version", metavar="VERSION", help="such as 0.9.0")
     check.add_argument("--format", type=int, default=releases.STATE_FORMAT, metavar="NUMBER",
                        help="the newest store format that the version reads")  # fmt: skip
     check.add_argument("--etcd", metavar="VERSION", help="the etcd version that it ships with")
