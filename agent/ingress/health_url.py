@@ -69,13 +69,13 @@ def health_routes(health: NodeHealth) -> tuple[Options, Options]:
             name = f"health-{place}-{status.value}"
             routers[f"{name}-{HTTP}"] = router | {"entryPoints": [HTTP]}
             routers[f"{name}-{HTTPS}"] = router | {"entryPoints": [HTTPS], "tls": {}}
-    return routers, {f"health-{status.value}": _answer(status) for _, status in answers}
+    return routers, {f"health-{status.value}": fixed_answer(status) for _, status in answers}
 
 
 def _is_from(ranges: tuple[str, ...]) -> str:
     return f"({' || '.join(f'ClientIP(`{text}`)' for text in ranges)})"
 
 
-def _answer(status: HTTPStatus) -> Options:
+def fixed_answer(status: HTTPStatus) -> Options:
     """Return an allow list that no client is on. Traefik's `ping` would need a restart."""
     return {"ipAllowList": {"sourceRange": [NOBODY], "rejectStatusCode": status.value}}

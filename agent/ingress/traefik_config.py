@@ -9,6 +9,7 @@ import msgspec
 
 from agent.ingress.access_log_flags import with_access_log
 from agent.ingress.forwarded_visitors import middleware_without, router_without
+from agent.ingress.header_aliases import without_aliases
 from agent.ingress.health_url import NodeHealth, health_routes
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import (
@@ -118,6 +119,7 @@ def configuration_of(
         name: middleware_without(forwarders, middleware)
         for name, middleware in routing.http.get("middlewares", {}).items()
     }
+    routers, middlewares = without_aliases(routers, middlewares)
     services = routing.http.get("services", {}) | _held_backends(routing)
     middlewares["close"] = {"headers": {"customResponseHeaders": {"Connection": "close"}}}
     if stopping:
