@@ -47,6 +47,15 @@ _HARMLESS = re.compile(
     r"|\.{,2}/[a-z0-9_./-]*"  # a path
 )
 
+_FIELD = re.compile(r"""(?<![^\s"',;:/?&#@=(){}])[^\s"',;:/?&#@=(){}]++(?!://|=[^=])""")
+"""A part of a URL or connection string, other than its scheme or the name of a parameter."""
+_WORDS_AND_NUMBERS = re.compile(r"(?:(?:[A-Za-z][a-z]{,10})?[0-9]{,7}(?:[-_.+]|\Z))++")
+_NAMED_VALUE = re.compile(
+    r"""(?<![\w.-])([\w.-]++)["']?(?: ?= ?|: ?(?=["']))"""
+    r"""(?=("[^"]*"|'[^']*'|\{[^}]*\}|[^\s;&]{1,512}))"""
+)
+_WEB_PATH = re.compile(r"""https?://[^/\s]++(/[^\s"'?#]*)""")
+
 _CUT = re.compile(r" \[\.\.\.\] |\.\.\.|…")
 _END_AT_CUT, _END_OF_LONG_VALUE = 12, 32
 _REST_OF_WORD = re.compile(r"""[^\s'"]*""")
@@ -187,10 +196,31 @@ def _is_distinct(text: str) -> bool:
 
 
 def _parts(value: str) -> Iterator[str]:
-    """Yield what a message may quote alone: lines, words, and the passwords of URLs."""
+    """Yield what a message may quote alone: lines, words, paths of URLs, and credentials."""
     words = (word.strip("\"',;:.") for word in value.split())
-    passwords = (unquote(match[2]) for match in _PASSWORD.finditer(value))
-    return filter(_is_distinct, (*map(str.strip, value.splitlines()), *words, *passwords))
+    lines = map(str.strip, value.splitlines())
+    yield from filter(_is_distinct, (*lines, *words, *_WEB_PATH.findall(value)))
+    for credential in _credentials(value):
+        for text in (credential, unquote(credential)):
+            is_word = _WORD_OR_NUMBER.fullmatch(text) or text in _COMMON
+            if len(text) >= _MIN_LENGTH and not is_word:
+                yield text
+
+
+def _credentials(value: str) -> Iterator[str]:
+    """Yield the passwords and keys in a URL, a connection string or a file of settings."""
+    yield from (match[2] for match in _PASSWORD.finditer(value))
+    for name, text in _NAMED_VALUE.findall(value):
+        if has_secret_name(f"_{name}"):  # `Pwd` counts here, unlike the shell's variable
+            yield text[1:-1] if text[0] in "\"'{" else text
+    if ":" in value or "=" in value.rstrip("="):
+        yield from filter(_may_be_key, _FIELD.findall(value))
+
+
+def _may_be_key(field: str) -> bool:
+    """Whether a field is more than a host, a version or a name such as `shop_production`."""
+    is_plain = _WORDS_AND_NUMBERS.fullmatch(field) or _HARMLESS.fullmatch(field)
+    return len(field) >= _DISTINCT_LENGTH and not is_plain
 
 
 def _unescaped_ends(value: str) -> tuple[str, str]:

@@ -186,3 +186,41 @@ def test_unknown_password_of_a_url_is_masked(text: str, shown: str) -> None:
 def test_plain_settings_are_no_possible_secrets(entry: str, *, is_secret: bool) -> None:
     name, _, value = entry.partition("=")
     assert bool(possible_secrets({name: value})) is is_secret
+
+
+@pytest.mark.parametrize(
+    ("value", "part"),
+    [
+        ("https://hooks.test/services/T01/B02/Zq8fK2mW7xR4tY9b", "Zq8fK2mW7xR4tY9b"),
+        ("https://push.test/our-private-topic", "/our-private-topic"),
+        ("https://4f1c9a7be2d04c55@o1.ingest.sentry.test/42", "4f1c9a7be2d04c55"),
+        ("https://api.test/bot123456:AAH-dqTcvCH1vGWJx/send", "AAH-dqTcvCH1vGWJx"),
+        ("https://api.test/v1?format=json&sig=k9%2FxT4%2BmQ2", "k9/xT4+mQ2"),
+        ("https://ping.test/5f0c2a9e-1b7d-4e11-9c3a-77aa", "5f0c2a9e-1b7d-4e11-9c3a-77aa"),
+        ("host=db user=shop password=blue-horse-42 dbname=shop", "blue-horse-42"),
+        ("host=db password='two words' dbname=shop", "two words"),
+        ("Server=db;User Id=sa;Password=hunter2;Encrypt=false", "hunter2"),
+        ("Server=db;Pwd={a;b-c};Encrypt=false", "a;b-c"),
+        ("AccountName=shop;AccountKey=ab/cd+ef12==;Suffix=core", "ab/cd+ef12=="),
+        ("jdbc:mysql://db/shop?user=shop&password=blue-horse", "blue-horse"),
+        ("shop:Zq8fK2mW7x@tcp(db:3306)/shop", "Zq8fK2mW7x"),
+        ('{"user":"shop","token":"blue-horse"}', "blue-horse"),
+    ],
+)
+def test_credential_inside_a_value_is_masked_alone(value: str, part: str) -> None:
+    mask = TextMask({value: "${URL}"})
+
+    assert mask.apply(f"refused {part} again") == "refused ${URL} again"
+
+
+def test_plain_parts_of_a_connection_string_stay_readable() -> None:
+    value = (
+        "postgresql+psycopg2://shop_user:Zq8fK2mW7x@db01.c9akciq32.example.com:5432"
+        "/shop_production?sslmode=verify-full&applicationName=storefront"
+    )
+    text = (
+        'postgresql+psycopg2: db01.c9akciq32.example.com has no database "shop_production"'
+        " for shop_user (verify-full, applicationName storefront)"
+    )
+
+    assert TextMask({value: "${URL}"}).apply(text) == text
