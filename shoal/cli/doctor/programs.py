@@ -115,7 +115,8 @@ def judge_runtimes(
     runc: tuple[str, str], crun: tuple[str, str], *, v2: bool, configured: str
 ) -> Iterable[Finding]:
     """Check runc and crun, each given as (path, `--version` output)."""
-    default = configured or (oci_runtimes.CRUN if v2 else oci_runtimes.RUNC)
+    is_runc_safer = oci_runtimes.is_runc_safer({RUNC.name: runc[1], CRUN.name: crun[1]})
+    default = configured or (CRUN.name if v2 and not is_runc_safer else RUNC.name)
     crun_finding = judge(CRUN, *crun)
     if default == oci_runtimes.CRUN:
         if crun_finding.level is Level.OK:

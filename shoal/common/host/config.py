@@ -96,8 +96,8 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         store_quota: The size limit of the managers' store, at least `"32m"`. The smallest value
             among the managers applies.
         default_runtime: The [OCI runtime](docs/design/runtime.md#runc-or-crun), `runc` or
-            `crun`. Default: `crun` if installed and the host uses only cgroup v2, otherwise
-            `runc`.
+            `crun`. Default: `crun` if installed and the host uses only cgroup v2, unless only
+            `runc` has the fixes for all known escapes. Otherwise `runc`.
         hosts: Where to serve the API [on TCP with your own
             CA](docs/guides/users-and-roles.md#use-your-own-ca). Example:
             `["tcp://0.0.0.0:2376"]`.

@@ -1,8 +1,8 @@
 """Choose the OCI runtime for containers: runc or crun.
 
 On hosts with cgroup v2 only, the default is crun if it is installed: it starts a container in
-half of runc's time and with half of the CPU use. The agent checks at startup, `shoal doctor` on
-every run.
+half of runc's time and with half of the CPU use. But a runc without known escapes goes before a
+crun that has some. The agent checks at startup, `shoal doctor` on every run.
 """
 
 import os
@@ -63,4 +63,14 @@ def choose_default(found: Mapping[str, str], *, v2: bool, configured: str = "") 
     if CRUN in found and RUNC not in found:
         return CRUN
     good = v2 and find_version(found.get(CRUN, "")) >= MIN_VERSIONS[CRUN]
-    return CRUN if good else RUNC
+    return CRUN if good and not is_runc_safer(found) else RUNC
+
+
+def is_runc_safer(found: Mapping[str, str]) -> bool:
+    """Whether only runc is free of known escapes. `found` has texts with their versions."""
+    return _is_fixed(RUNC, found) and not _is_fixed(CRUN, found)
+
+
+def _is_fixed(name: str, found: Mapping[str, str]) -> bool:
+    version = find_version(found.get(name, ""))
+    return bool(version) and missing_fix(name, version) is None

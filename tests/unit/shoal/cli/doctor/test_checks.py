@@ -100,6 +100,12 @@ def test_only_the_selected_runtime_is_reported(
     assert all(part in finding.says for part, finding in zip(says, found, strict=True))
 
 
+def test_fixed_runc_is_reported_instead_of_a_crun_with_escapes() -> None:
+    runc, crun = ("/x/runc", "runc version 1.4.5"), ("/x/crun", "crun version 1.21")
+    found = programs.judge_runtimes(runc, crun, v2=True, configured="")
+    assert [finding.says for finding in found] == ["/x/runc is 1.4.5"]
+
+
 @pytest.mark.parametrize(
     ("number", "levels"),
     [
