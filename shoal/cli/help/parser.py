@@ -36,6 +36,7 @@ class Parser(argparse.ArgumentParser):
         # Python 3.14 would color the man page and the reference too. 3.14.0 even colors `prog`,
         # by which examples, hidden names and removed flags are found.
         self.color = False
+        self._given: dict[str, object] = {}
 
     @property
     def commands(self) -> Mapping[str, "Parser"]:
@@ -96,7 +97,10 @@ class Parser(argparse.ArgumentParser):
         self, args: Any = None, namespace: Any = None
     ) -> tuple[Any, list[str]]:
         self._words = args or ()
-        return super().parse_known_args(args, namespace)
+        try:
+            return super().parse_known_args(args, namespace)
+        finally:
+            self._given = {}
 
     @override
     def format_help(self) -> str:
@@ -140,8 +144,19 @@ class Parser(argparse.ArgumentParser):
                     self._reject([flag])
             raise
         if isinstance(action, argparse._SubParsersAction):  # commands see no hidden name
-            values[0] = self._by_any_name[values[0]].prog.rpartition(" ")[2]
+            command = self._by_any_name[values[0]]
+            command._given = self._given  # a group and its command can have the same flag
+            values[0] = command.prog.rpartition(" ")[2]
+        elif isinstance(action, argparse._StoreAction) and action.option_strings:
+            self._check_not_replaced(action, values)
         return values
+
+    def _check_not_replaced(self, action: argparse.Action, value: object) -> None:
+        """Refuse a flag's second value. The message has neither, as one may be a password."""
+        if self._given.setdefault(action.dest, value) != value:
+            raise argparse.ArgumentError(
+                action, "given twice with different values, but this command takes it once"
+            )
 
     def _reject(self, unknown: Sequence[str]) -> NoReturn:
         word = unknown[0].partition("=")[0]

@@ -171,7 +171,7 @@ def test_connection_flag_of_a_command_is_also_taken_before_it(parser, flag):
     [
         ("-H ssh://a env ls --help", 0, "usage: shoal env ls"),
         ("--context=a secret -a shop ls --help", 0, "usage: shoal secret ls"),
-        ("-H ssh://a -H ssh://b env ls --help", 0, "usage: shoal env ls"),
+        ("-H ssh://a -H ssh://a env ls --help", 0, "usage: shoal env ls"),
         ("-H ssh://a version", 0, "shoal 0."),
         ("-H ssh://a help env", 0, "usage: shoal env"),
         ("-H ssh://a", 2, "usage: shoal COMMAND"),
