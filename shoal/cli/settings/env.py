@@ -32,7 +32,7 @@ from shoal.model.api.apps.settings import SettingsList, VariablesChange
 from shoal.model.api.routes.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import check_variable, check_variable_name
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.formats.utf8 import decode_file, decode_value
+from shoal.model.formats.utf8 import decode_file
 from shoal.model.formats.wording import ago, did_you_mean
 
 _TO_SERVICE = "also put them into this service's environment, even if it does not name them"
@@ -116,7 +116,7 @@ def parse_assignments(words: Sequence[str]) -> dict[str, str]:
     """Return the values by name. Errors repeat no word, since it may be a password."""
     if len(words) == 1 and "=" not in words[0]:
         check_variable_name(words[0])
-        text = decode_value(read_value(), "the value")
+        text = read_value("store it with `shoal secret set NAME --file FILE`")
         if not text:
             raise InvalidArgument(
                 f"standard input has no value for {words[0]}: write KEY= for an empty one"

@@ -55,8 +55,10 @@ def _read_secret(arguments: argparse.Namespace) -> None:
         raise InvalidArgument("give either NAME=VALUE or --file, not both")
     if arguments.file is not None:
         content = read_input(arguments.file)
+    elif equals:
+        content = os.fsencode(value)
     else:
-        content = os.fsencode(value) if equals else read_value()
+        content = read_value("add `--file -` to store the bytes as they are").encode()
     arguments.change = SecretsChange(set={name: content})
 
 

@@ -6,6 +6,7 @@ from pathlib import Path
 from shoal.cli.confirmation import has_terminal
 from shoal.cli.secret_input import read_secret
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.utf8 import decode_value
 
 STDIN = "-"
 _MAX_BYTES = 1 << 20
@@ -31,22 +32,30 @@ def input_name(path: str) -> str:
     return "standard input" if path == STDIN else path
 
 
-def read_value() -> bytes:
-    """Prompt for a value without echo, or read standard input if it is not a terminal."""
-    return (
-        read_secret("value").encode() if has_terminal() else without_line_end(read_input(STDIN))
-    )
+def read_value(other_way: str) -> str:
+    """Prompt for a text without echo, or read standard input if it is not a terminal.
 
-
-def without_line_end(content: bytes) -> bytes:
-    r"""Remove what `echo` adds to a password. Several lines or binary data stay as they are.
-
-    >>> list(map(without_line_end, (b"word\r\n", b"a\nb\n", b"\xff\n")))
-    [b'word', b'a\nb\n', b'\xff\n']
+    `other_way` tells the user how to store input that is no text.
     """
+    if has_terminal():
+        return read_secret("value")
+    content = read_input(STDIN)
     try:
-        text = content.decode("utf-8-sig")
-    except UnicodeDecodeError:
-        return content
+        text = decode_value(content, "the value")
+    except InvalidArgument as error:
+        raise InvalidArgument(f"{error}, or {other_way}") from error
+    if "\0" in text:
+        raise InvalidArgument(
+            f"the value has a null character, as UTF-16 has. Save it as UTF-8, or {other_way}"
+        )
+    return without_line_end(text)
+
+
+def without_line_end(text: str) -> str:
+    r"""Remove what `echo` adds to a password. Several lines stay as they are.
+
+    >>> list(map(without_line_end, ("word\r\n", "a\nb\n")))
+    ['word', 'a\nb\n']
+    """
     line = text.removesuffix("\n").removesuffix("\r")
-    return content if "\n" in line or "\0" in line else line.encode()
+    return text if "\n" in line else line
