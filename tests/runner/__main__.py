@@ -16,7 +16,7 @@ from tests.runner.results import REPORTS, summarize, write_junit
 
 _OTHER_TIERS = """
 There are more tests (CONTRIBUTING.md, "Tests"):
-  ./scripts/test --rest       the others that CI runs: every feature, a simulation, an upgrade
+  ./scripts/test --rest       the rest of CI: static checks, each feature, simulation, upgrade
   ./scripts/test --release    all of CI, and what a release must not break; about 65 minutes
   ./scripts/test --extended   every test in its long form; takes many hours, so it has parts"""
 

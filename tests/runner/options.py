@@ -1,4 +1,4 @@
-"""Run a tier of tests: by default the static checks, most unit tests and the main job.
+"""Run a tier of tests: by default the unit tests and the main job.
 
 Other arguments go to every pytest, for example `-k NAME` or `--seeds 5000`. Those that select
 tests or seeds apply to all tests of CI, unless a tier is given.
@@ -65,7 +65,9 @@ def _parser() -> argparse.ArgumentParser:
     tier.add_argument(
         "--check", action="store_true", help="static checks and unit tests; needs no root"
     )
-    tier.add_argument("--rest", action="store_true", help="the other tests that CI runs")
+    tier.add_argument(
+        "--rest", action="store_true", help="the static checks and other tests of CI"
+    )
     tier.add_argument(
         "--machines", action="store_true", help="all tests of CI, and the emulated machines"
     )

@@ -124,15 +124,11 @@ _COMPATIBILITY = replace(
     pytest_step("unit", "-nauto", "--dist=loadfile", folders=_COMPATIBILITY_FILES),
     title="compatibility",
 )
-# Most of these run a whole manager, so they take as long as all other unit tests together.
-_APP_FOLDERS = ["unit/manager/apps", "unit/manager/backup"]
-_APPS = replace(
-    pytest_step("unit", *_UNIT_OPTIONS, folders=_APP_FOLDERS), title="apps and backups"
-)
 _SHORT = (
     # The other steps use the processor time in which these wait for their daemons.
     *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
-    *(*STATIC, _without(UNIT, [*_COMPATIBILITY_FILES, *_APP_FOLDERS]), alone(_MAIN)),
+    _without(UNIT, _COMPATIBILITY_FILES),
+    alone(_MAIN),
 )
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
 
@@ -146,13 +142,13 @@ def short_tier() -> list[Step]:
 
 
 def rest_tier(*, full: bool = False) -> list[Step]:
-    """Return the tests of CI that the short tier lacks."""
+    """Return the static checks, and the tests of CI that the short tier lacks."""
     others = (
         _without(step, _MAIN_FILES) if step.part == "e2e" else step
         for step in _CI
         if step.part not in ("static", "unit")
     )
-    return [_in_form(step, full=full) for step in (_APPS, _COMPATIBILITY, *others)]
+    return [_in_form(step, full=full) for step in (*STATIC, _COMPATIBILITY, *others)]
 
 
 def ci_tier(
