@@ -307,10 +307,7 @@ class Register(_message.Message):
     ROUTES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     MESH_FIELD_NUMBER: _builtins.int
-    MERGES_PEERS_FIELD_NUMBER: _builtins.int
     MACHINE_FIELD_NUMBER: _builtins.int
-    merges_peers: _builtins.bool
-    """COMPAT(peer 0.7): Always true. Without it, a manager of 0.7 sends all peers with each change."""
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
@@ -337,12 +334,11 @@ class Register(_message.Message):
         routes: _abc.Iterable[_builtins.str] | None = ...,
         volumes: Global___VolumeReport | None = ...,
         mesh: _types_pb2.MeshReport | None = ...,
-        merges_peers: _builtins.bool = ...,
         machine: Global___MachineReport | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "merges_peers", b"merges_peers", "mesh", b"mesh", "report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "mesh", b"mesh", "report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -557,24 +553,20 @@ class Welcome(_message.Message):
     SESSION_ID_FIELD_NUMBER: _builtins.int
     HEARTBEAT_NS_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
-    ANSWERS_SHUTDOWNS_FIELD_NUMBER: _builtins.int
     session_id: _builtins.str
     heartbeat_ns: _builtins.int
     version: _builtins.str
     """The manager's version of Shoal."""
-    answers_shutdowns: _builtins.bool
-    """COMPAT(peer 0.7): Always true. Without it, an agent of 0.7 does not wait for ShutdownAnswer."""
     def __init__(
         self,
         *,
         session_id: _builtins.str = ...,
         heartbeat_ns: _builtins.int = ...,
         version: _builtins.str = ...,
-        answers_shutdowns: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers_shutdowns", b"answers_shutdowns", "heartbeat_ns", b"heartbeat_ns", "session_id", b"session_id", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["heartbeat_ns", b"heartbeat_ns", "session_id", b"session_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

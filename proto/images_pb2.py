@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12proto/images.proto\x12\x05shoal\"M\n\x10\x46indImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x13\n\x0bneeds_relay\x18\x02 \x01(\x08\x12\x15\n\rtakes_tickets\x18\x03 \x01(\x08\"\xd6\x01\n\x11\x46indImageResponse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x11\n\tmade_here\x18\x03 \x01(\x08\x12\r\n\x05relay\x18\x04 \x01(\t\x12\x14\n\x0c\x61re_complete\x18\x05 \x01(\x08\x12\x36\n\x07tickets\x18\x06 \x03(\x0b\x32%.shoal.FindImageResponse.TicketsEntry\x1a.\n\x0cTicketsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"3\n\x11\x46indLayersRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\r\n\x05since\x18\x02 \x01(\x01\"9\n\x12\x46indLayersResponse\x12#\n\x07sources\x18\x01 \x03(\x0b\x32\x12.shoal.LayerSource\">\n\x0bLayerSource\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0e\n\x06ticket\x18\x03 \x01(\t\"\x17\n\x15ListBuiltStepsRequest\"9\n\x16ListBuiltStepsResponse\x12\x1f\n\x05steps\x18\x01 \x03(\x0b\x32\x10.shoal.BuiltStep\"_\n\tBuiltStep\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08image_id\x18\x02 \x01(\t\x12\x10\n\x08manifest\x18\x03 \x01(\t\x12\x10\n\x08\x62uilt_at\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"\x15\n\x13\x43heckSharingRequest\"B\n\x14\x43heckSharingResponse\x12\x0e\n\x06\x62y_all\x18\x01 \x01(\x08\x12\x1a\n\x12managers_keep_gzip\x18\x02 \x01(\x08\"$\n\x11\x46indNeededRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"t\n\x12\x46indNeededResponse\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\x0e\n\x06seeded\x18\x02 \x03(\t\x12\x13\n\x0bknows_seeds\x18\x03 \x01(\x08\x12\x12\n\nknows_tags\x18\x04 \x01(\x08\x12\x14\n\x0cof_cron_jobs\x18\x05 \x03(\t\"(\n\x15\x46indLastCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"9\n\x16\x46indLastCopiesResponse\x12\x1f\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x0f.shoal.LastCopy\",\n\x08LastCopy\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x10\n\x08services\x18\x02 \x03(\t2\xb0\x03\n\x06Images\x12\x39\n\x04\x46ind\x12\x17.shoal.FindImageRequest\x1a\x18.shoal.FindImageResponse\x12\x41\n\nFindLayers\x12\x18.shoal.FindLayersRequest\x1a\x19.shoal.FindLayersResponse\x12M\n\x0e\x46indLastCopies\x12\x1c.shoal.FindLastCopiesRequest\x1a\x1d.shoal.FindLastCopiesResponse\x12\x41\n\nFindNeeded\x12\x18.shoal.FindNeededRequest\x1a\x19.shoal.FindNeededResponse\x12G\n\x0c\x43heckSharing\x12\x1a.shoal.CheckSharingRequest\x1a\x1b.shoal.CheckSharingResponse\x12M\n\x0eListBuiltSteps\x12\x1c.shoal.ListBuiltStepsRequest\x1a\x1d.shoal.ListBuiltStepsResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12proto/images.proto\x12\x05shoal\"<\n\x10\x46indImageRequest\x12\r\n\x05image\x18\x01 \x01(\t\x12\x13\n\x0bneeds_relay\x18\x02 \x01(\x08J\x04\x08\x03\x10\x04\"\xd6\x01\n\x11\x46indImageResponse\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\x11\n\tmade_here\x18\x03 \x01(\x08\x12\r\n\x05relay\x18\x04 \x01(\t\x12\x14\n\x0c\x61re_complete\x18\x05 \x01(\x08\x12\x36\n\x07tickets\x18\x06 \x03(\x0b\x32%.shoal.FindImageResponse.TicketsEntry\x1a.\n\x0cTicketsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"3\n\x11\x46indLayersRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\r\n\x05since\x18\x02 \x01(\x01\"9\n\x12\x46indLayersResponse\x12#\n\x07sources\x18\x01 \x03(\x0b\x32\x12.shoal.LayerSource\">\n\x0bLayerSource\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0e\n\x06ticket\x18\x03 \x01(\t\"\x17\n\x15ListBuiltStepsRequest\"9\n\x16ListBuiltStepsResponse\x12\x1f\n\x05steps\x18\x01 \x03(\x0b\x32\x10.shoal.BuiltStep\"_\n\tBuiltStep\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x10\n\x08image_id\x18\x02 \x01(\t\x12\x10\n\x08manifest\x18\x03 \x01(\t\x12\x10\n\x08\x62uilt_at\x18\x04 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x05 \x01(\t\"$\n\x11\x46indNeededRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"W\n\x12\x46indNeededResponse\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\x12\x0e\n\x06seeded\x18\x02 \x03(\t\x12\x14\n\x0cof_cron_jobs\x18\x05 \x03(\tJ\x04\x08\x03\x10\x04J\x04\x08\x04\x10\x05\"(\n\x15\x46indLastCopiesRequest\x12\x0f\n\x07\x64igests\x18\x01 \x03(\t\"9\n\x16\x46indLastCopiesResponse\x12\x1f\n\x06\x63opies\x18\x01 \x03(\x0b\x32\x0f.shoal.LastCopy\",\n\x08LastCopy\x12\x0e\n\x06\x64igest\x18\x01 \x01(\t\x12\x10\n\x08services\x18\x02 \x03(\t2\xe7\x02\n\x06Images\x12\x39\n\x04\x46ind\x12\x17.shoal.FindImageRequest\x1a\x18.shoal.FindImageResponse\x12\x41\n\nFindLayers\x12\x18.shoal.FindLayersRequest\x1a\x19.shoal.FindLayersResponse\x12M\n\x0e\x46indLastCopies\x12\x1c.shoal.FindLastCopiesRequest\x1a\x1d.shoal.FindLastCopiesResponse\x12\x41\n\nFindNeeded\x12\x18.shoal.FindNeededRequest\x1a\x19.shoal.FindNeededResponse\x12M\n\x0eListBuiltSteps\x12\x1c.shoal.ListBuiltStepsRequest\x1a\x1d.shoal.ListBuiltStepsResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,37 +34,33 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_FINDIMAGERESPONSE_TICKETSENTRY']._loaded_options = None
   _globals['_FINDIMAGERESPONSE_TICKETSENTRY']._serialized_options = b'8\001'
   _globals['_FINDIMAGEREQUEST']._serialized_start=29
-  _globals['_FINDIMAGEREQUEST']._serialized_end=106
-  _globals['_FINDIMAGERESPONSE']._serialized_start=109
-  _globals['_FINDIMAGERESPONSE']._serialized_end=323
-  _globals['_FINDIMAGERESPONSE_TICKETSENTRY']._serialized_start=277
-  _globals['_FINDIMAGERESPONSE_TICKETSENTRY']._serialized_end=323
-  _globals['_FINDLAYERSREQUEST']._serialized_start=325
-  _globals['_FINDLAYERSREQUEST']._serialized_end=376
-  _globals['_FINDLAYERSRESPONSE']._serialized_start=378
-  _globals['_FINDLAYERSRESPONSE']._serialized_end=435
-  _globals['_LAYERSOURCE']._serialized_start=437
-  _globals['_LAYERSOURCE']._serialized_end=499
-  _globals['_LISTBUILTSTEPSREQUEST']._serialized_start=501
-  _globals['_LISTBUILTSTEPSREQUEST']._serialized_end=524
-  _globals['_LISTBUILTSTEPSRESPONSE']._serialized_start=526
-  _globals['_LISTBUILTSTEPSRESPONSE']._serialized_end=583
-  _globals['_BUILTSTEP']._serialized_start=585
-  _globals['_BUILTSTEP']._serialized_end=680
-  _globals['_CHECKSHARINGREQUEST']._serialized_start=682
-  _globals['_CHECKSHARINGREQUEST']._serialized_end=703
-  _globals['_CHECKSHARINGRESPONSE']._serialized_start=705
-  _globals['_CHECKSHARINGRESPONSE']._serialized_end=771
-  _globals['_FINDNEEDEDREQUEST']._serialized_start=773
-  _globals['_FINDNEEDEDREQUEST']._serialized_end=809
-  _globals['_FINDNEEDEDRESPONSE']._serialized_start=811
-  _globals['_FINDNEEDEDRESPONSE']._serialized_end=927
-  _globals['_FINDLASTCOPIESREQUEST']._serialized_start=929
-  _globals['_FINDLASTCOPIESREQUEST']._serialized_end=969
-  _globals['_FINDLASTCOPIESRESPONSE']._serialized_start=971
-  _globals['_FINDLASTCOPIESRESPONSE']._serialized_end=1028
-  _globals['_LASTCOPY']._serialized_start=1030
-  _globals['_LASTCOPY']._serialized_end=1074
-  _globals['_IMAGES']._serialized_start=1077
-  _globals['_IMAGES']._serialized_end=1509
+  _globals['_FINDIMAGEREQUEST']._serialized_end=89
+  _globals['_FINDIMAGERESPONSE']._serialized_start=92
+  _globals['_FINDIMAGERESPONSE']._serialized_end=306
+  _globals['_FINDIMAGERESPONSE_TICKETSENTRY']._serialized_start=260
+  _globals['_FINDIMAGERESPONSE_TICKETSENTRY']._serialized_end=306
+  _globals['_FINDLAYERSREQUEST']._serialized_start=308
+  _globals['_FINDLAYERSREQUEST']._serialized_end=359
+  _globals['_FINDLAYERSRESPONSE']._serialized_start=361
+  _globals['_FINDLAYERSRESPONSE']._serialized_end=418
+  _globals['_LAYERSOURCE']._serialized_start=420
+  _globals['_LAYERSOURCE']._serialized_end=482
+  _globals['_LISTBUILTSTEPSREQUEST']._serialized_start=484
+  _globals['_LISTBUILTSTEPSREQUEST']._serialized_end=507
+  _globals['_LISTBUILTSTEPSRESPONSE']._serialized_start=509
+  _globals['_LISTBUILTSTEPSRESPONSE']._serialized_end=566
+  _globals['_BUILTSTEP']._serialized_start=568
+  _globals['_BUILTSTEP']._serialized_end=663
+  _globals['_FINDNEEDEDREQUEST']._serialized_start=665
+  _globals['_FINDNEEDEDREQUEST']._serialized_end=701
+  _globals['_FINDNEEDEDRESPONSE']._serialized_start=703
+  _globals['_FINDNEEDEDRESPONSE']._serialized_end=790
+  _globals['_FINDLASTCOPIESREQUEST']._serialized_start=792
+  _globals['_FINDLASTCOPIESREQUEST']._serialized_end=832
+  _globals['_FINDLASTCOPIESRESPONSE']._serialized_start=834
+  _globals['_FINDLASTCOPIESRESPONSE']._serialized_end=891
+  _globals['_LASTCOPY']._serialized_start=893
+  _globals['_LASTCOPY']._serialized_end=937
+  _globals['_IMAGES']._serialized_start=940
+  _globals['_IMAGES']._serialized_end=1299
 # @@protoc_insertion_point(module_scope)

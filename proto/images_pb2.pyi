@@ -24,23 +24,19 @@ class FindImageRequest(_message.Message):
 
     IMAGE_FIELD_NUMBER: _builtins.int
     NEEDS_RELAY_FIELD_NUMBER: _builtins.int
-    TAKES_TICKETS_FIELD_NUMBER: _builtins.int
     image: _builtins.str
     """As in the task: a name with a tag, a digest or both. A digest decides."""
     needs_relay: _builtins.bool
     """The node reaches none of the hosts that it was told."""
-    takes_tickets: _builtins.bool
-    """COMPAT(peer 0.7): Always true. A manager of 0.7 signs no tickets without it."""
     def __init__(
         self,
         *,
         image: _builtins.str = ...,
         needs_relay: _builtins.bool = ...,
-        takes_tickets: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["image", b"image", "needs_relay", b"needs_relay", "takes_tickets", b"takes_tickets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["image", b"image", "needs_relay", b"needs_relay"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -253,45 +249,6 @@ class BuiltStep(_message.Message):
 Global___BuiltStep: _TypeAlias = BuiltStep  # noqa: Y015
 
 @_typing.final
-class CheckSharingRequest(_message.Message):
-    DESCRIPTOR: _descriptor.Descriptor
-
-    def __init__(
-        self,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___CheckSharingRequest: _TypeAlias = CheckSharingRequest  # noqa: Y015
-
-@_typing.final
-class CheckSharingResponse(_message.Message):
-    """Both are always true."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    BY_ALL_FIELD_NUMBER: _builtins.int
-    MANAGERS_KEEP_GZIP_FIELD_NUMBER: _builtins.int
-    by_all: _builtins.bool
-    managers_keep_gzip: _builtins.bool
-    def __init__(
-        self,
-        *,
-        by_all: _builtins.bool = ...,
-        managers_keep_gzip: _builtins.bool = ...,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["by_all", b"by_all", "managers_keep_gzip", b"managers_keep_gzip"]  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___CheckSharingResponse: _TypeAlias = CheckSharingResponse  # noqa: Y015
-
-@_typing.final
 class FindNeededRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -319,14 +276,7 @@ class FindNeededResponse(_message.Message):
 
     DIGESTS_FIELD_NUMBER: _builtins.int
     SEEDED_FIELD_NUMBER: _builtins.int
-    KNOWS_SEEDS_FIELD_NUMBER: _builtins.int
-    KNOWS_TAGS_FIELD_NUMBER: _builtins.int
     OF_CRON_JOBS_FIELD_NUMBER: _builtins.int
-    knows_seeds: _builtins.bool
-    """COMPAT(peer 0.7): These two are always true. An agent of 0.7 deletes no uploaded files or pulled
-    images without them.
-    """
-    knows_tags: _builtins.bool
     @_builtins.property
     def digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -342,13 +292,11 @@ class FindNeededResponse(_message.Message):
         *,
         digests: _abc.Iterable[_builtins.str] | None = ...,
         seeded: _abc.Iterable[_builtins.str] | None = ...,
-        knows_seeds: _builtins.bool = ...,
-        knows_tags: _builtins.bool = ...,
         of_cron_jobs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "knows_seeds", b"knows_seeds", "knows_tags", b"knows_tags", "of_cron_jobs", b"of_cron_jobs", "seeded", b"seeded"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["digests", b"digests", "of_cron_jobs", b"of_cron_jobs", "seeded", b"seeded"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

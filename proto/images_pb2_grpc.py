@@ -54,11 +54,6 @@ class ImagesStub:
                 request_serializer=proto_dot_images__pb2.FindNeededRequest.SerializeToString,
                 response_deserializer=proto_dot_images__pb2.FindNeededResponse.FromString,
                 _registered_method=True)
-        self.CheckSharing = channel.unary_unary(
-                '/shoal.Images/CheckSharing',
-                request_serializer=proto_dot_images__pb2.CheckSharingRequest.SerializeToString,
-                response_deserializer=proto_dot_images__pb2.CheckSharingResponse.FromString,
-                _registered_method=True)
         self.ListBuiltSteps = channel.unary_unary(
                 '/shoal.Images/ListBuiltSteps',
                 request_serializer=proto_dot_images__pb2.ListBuiltStepsRequest.SerializeToString,
@@ -99,13 +94,6 @@ class ImagesServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def CheckSharing(self, request, context):
-        """COMPAT(peer 0.7): An agent of 0.7 asks before it shares or compresses an image that it has built.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def ListBuiltSteps(self, request, context):
         """The build caches of the other managers' hosts, as far as they answer. For managers only.
         """
@@ -135,11 +123,6 @@ def add_ImagesServicer_to_server(servicer, server):
                     servicer.FindNeeded,
                     request_deserializer=proto_dot_images__pb2.FindNeededRequest.FromString,
                     response_serializer=proto_dot_images__pb2.FindNeededResponse.SerializeToString,
-            ),
-            'CheckSharing': grpc.unary_unary_rpc_method_handler(
-                    servicer.CheckSharing,
-                    request_deserializer=proto_dot_images__pb2.CheckSharingRequest.FromString,
-                    response_serializer=proto_dot_images__pb2.CheckSharingResponse.SerializeToString,
             ),
             'ListBuiltSteps': grpc.unary_unary_rpc_method_handler(
                     servicer.ListBuiltSteps,
@@ -255,33 +238,6 @@ class Images:
             '/shoal.Images/FindNeeded',
             proto_dot_images__pb2.FindNeededRequest.SerializeToString,
             proto_dot_images__pb2.FindNeededResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def CheckSharing(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_unary(
-            request,
-            target,
-            '/shoal.Images/CheckSharing',
-            proto_dot_images__pb2.CheckSharingRequest.SerializeToString,
-            proto_dot_images__pb2.CheckSharingResponse.FromString,
             options,
             channel_credentials,
             insecure,

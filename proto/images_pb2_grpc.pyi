@@ -43,8 +43,6 @@ class ImagesStub:
     """
     FindNeeded: _grpc.UnaryUnaryMultiCallable[_images_pb2.FindNeededRequest, _images_pb2.FindNeededResponse]
     """Which of these digests a service or a kept version of an app names."""
-    CheckSharing: _grpc.UnaryUnaryMultiCallable[_images_pb2.CheckSharingRequest, _images_pb2.CheckSharingResponse]
-    """COMPAT(peer 0.7): An agent of 0.7 asks before it shares or compresses an image that it has built."""
     ListBuiltSteps: _grpc.UnaryUnaryMultiCallable[_images_pb2.ListBuiltStepsRequest, _images_pb2.ListBuiltStepsResponse]
     """The build caches of the other managers' hosts, as far as they answer. For managers only."""
 
@@ -63,8 +61,6 @@ class ImagesAsyncStub(ImagesStub):
     """
     FindNeeded: _aio.UnaryUnaryMultiCallable[_images_pb2.FindNeededRequest, _images_pb2.FindNeededResponse]  # type: ignore[assignment]
     """Which of these digests a service or a kept version of an app names."""
-    CheckSharing: _aio.UnaryUnaryMultiCallable[_images_pb2.CheckSharingRequest, _images_pb2.CheckSharingResponse]  # type: ignore[assignment]
-    """COMPAT(peer 0.7): An agent of 0.7 asks before it shares or compresses an image that it has built."""
     ListBuiltSteps: _aio.UnaryUnaryMultiCallable[_images_pb2.ListBuiltStepsRequest, _images_pb2.ListBuiltStepsResponse]  # type: ignore[assignment]
     """The build caches of the other managers' hosts, as far as they answer. For managers only."""
 
@@ -104,14 +100,6 @@ class ImagesServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_images_pb2.FindNeededResponse, _abc.Awaitable[_images_pb2.FindNeededResponse]]:
         """Which of these digests a service or a kept version of an app names."""
-
-    @_abc_1.abstractmethod
-    def CheckSharing(
-        self,
-        request: _images_pb2.CheckSharingRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_images_pb2.CheckSharingResponse, _abc.Awaitable[_images_pb2.CheckSharingResponse]]:
-        """COMPAT(peer 0.7): An agent of 0.7 asks before it shares or compresses an image that it has built."""
 
     @_abc_1.abstractmethod
     def ListBuiltSteps(

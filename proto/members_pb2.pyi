@@ -30,9 +30,7 @@ class AdmitRequest(_message.Message):
     OWN_VERSION_FIELD_NUMBER: _builtins.int
     peer_url: _builtins.str
     version: _builtins.str
-    """The same as own_version.
-    COMPAT(peer 0.7): It admits a caller without this field unchecked.
-    """
+    """The same as own_version. A manager that is too old for the caller refuses it only by this."""
     state_format: _builtins.int
     """The newest format that the caller has."""
     oldest_version: _builtins.str

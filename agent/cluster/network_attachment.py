@@ -42,8 +42,7 @@ class Allocation(Struct, frozen=True, kw_only=True):
 
     def matches(self, endpoint: TaskNetwork) -> bool:
         """Whether an assigned endpoint is this one, and not that of an earlier run."""
-        # COMPAT(peer 0.7): Its managers reply without addresses.
-        return not self.addresses or endpoint.addresses == self.addresses
+        return endpoint.addresses == self.addresses
 
 
 class AttachmentClient:

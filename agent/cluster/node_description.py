@@ -17,7 +17,6 @@ from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.this_release import OWN_RELEASE
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
-from shoal.model.nodes.release import CAPABILITIES_ENTRY
 from shoal.model.objects import (
     EngineDescription,
     NodeDescription,
@@ -83,7 +82,6 @@ class NodeDescriber:
                         *_PLUGINS,
                         *self._plugins.entries(),
                         *self._store_entries(),
-                        CAPABILITIES_ENTRY,
                         OWN_RELEASE,
                     ),
                 ),

@@ -4,8 +4,6 @@ A node without a running Traefik forwards connections, so the visitor's address 
 Traefik sees one of `HIDDEN_CLIENTS`, or that node's IP address on the gateway network if the
 client is on that node. Allow lists and `ClientIP()` therefore lose these ranges. No real client
 has such an address. This node's own subnet stays for its programs and containers.
-
-COMPAT(peer 0.7): A node of that release forwards all visitors from its own IP address.
 """
 
 from collections.abc import Iterable, Iterator, Sequence

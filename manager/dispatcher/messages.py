@@ -33,7 +33,6 @@ def welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
             session_id=session.id,
             heartbeat_ns=round(session.heartbeat * 1e9),
             version=__version__,
-            answers_shutdowns=True,  # COMPAT(peer 0.7): Its agents read this.
         )
     )
 

@@ -32,7 +32,6 @@ ACCESS: Access = {
     "/shoal.Images/FindLayers": EVERY_ROLE,
     "/shoal.Images/FindLastCopies": EVERY_ROLE,
     "/shoal.Images/FindNeeded": EVERY_ROLE,
-    "/shoal.Images/CheckSharing": EVERY_ROLE,
     "/shoal.Images/ListBuiltSteps": MANAGERS,
 }
 
@@ -202,17 +201,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             digests=needed,
             seeded=await self._hosts.seeded(needed),
             of_cron_jobs=self._hosts.of_cron_jobs(needed),
-            # COMPAT(peer 0.7): Without these, an agent of 0.7 deletes no uploads or pulls.
-            knows_seeds=True,
-            knows_tags=True,
         )
-
-    @override
-    async def CheckSharing(
-        self, request: images_pb2.CheckSharingRequest, context: Any
-    ) -> images_pb2.CheckSharingResponse:
-        # COMPAT(peer 0.7): Only agents of 0.7 call this.
-        return images_pb2.CheckSharingResponse(by_all=True, managers_keep_gzip=True)
 
     @override
     async def ListBuiltSteps(

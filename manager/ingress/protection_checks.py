@@ -7,11 +7,9 @@ from msgspec.structs import replace
 
 from manager.ingress.domain_ownership import Routed, routed_services, served_services
 from manager.ingress.middlewares_and_services import Definitions
-from manager.ingress.protection import Protection, Unclear, how_to_write
-from manager.state.mixed_versions import managers_before
+from manager.ingress.protection import Protection, Unclear
 from manager.state.view import View
 from shoal.model.canary.records import is_candidate
-from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.domain_label import DomainRoute
 from shoal.model.ingress.routes import Routes, routes_of
 from shoal.model.objects import Service
@@ -26,12 +24,6 @@ class OpenDomains(NamedTuple):
 
     service: Service
     needs: Needs
-
-
-def managers_without_protection(view: View) -> list[str]:
-    """Return the managers that would serve every domain without inherited protection."""
-    # COMPAT(peer 0.7): Each manager builds the routes for the nodes that are connected to it.
-    return managers_before(view, "0.8")
 
 
 def with_protection(
@@ -49,37 +41,20 @@ def with_protection(
     if before is not None and routes_of(before.spec) == routes:
         # COMPAT(stored 0.7): An open domain may be meant to be public. Scaling leaves it so.
         is_updated = before.spec.task_template != after.spec.task_template
-        if not is_updated or any(needs.values()) or managers_without_protection(view):
+        if not is_updated or any(needs.values()):
             return after
-    elif not rolls_back:
-        # A middleware that is still unknown may come with another service of the same deploy.
-        if (unclear := next(filter(None, needs.values()), "")) and not protection.has_unknown:
-            raise invalid("", f"service {after.spec.name}: {unclear}")
-        _check_managers(view, before, after, needs)
+    # A middleware that is still unknown may come with another service of the same deploy.
+    elif not rolls_back and not protection.has_unknown and any(needs.values()):
+        raise invalid("", f"service {after.spec.name}: {next(filter(None, needs.values()))}")
     return replace(after, inherits_protection=True)
 
 
-def _check_managers(view: View, before: Service | None, after: Service, needs: Needs) -> None:
-    if not needs or not (older := managers_without_protection(view)):
-        return
-    had = (
-        _needs(_protection_with(view, before), before, routes_of(before.spec)) if before else {}
-    )
-    if domain := next((domain for domain in needs if domain not in had), None):
-        raise FailedPrecondition(
-            f"service {after.spec.name}: domain {domain.name} would be served without the"
-            " service's protection until all managers run Shoal 0.8: upgrade"
-            f" {', '.join(older)}. Or: {how_to_write(domain)}"
-        )
-
-
 def open_domains(view: View) -> Iterator[OpenDomains]:
-    """Yield the services with domains that lack protection, at least through some manager."""
+    """Yield the services with domains that lack protection."""
     routed = served_services(view)
-    protection, is_mixed = _protection(view, routed), bool(managers_without_protection(view))
+    protection = _protection(view, routed)
     for service, routes in routed:
-        is_open = is_mixed or not service.inherits_protection
-        if is_open and (needs := _needs(protection, service, routes)):
+        if not service.inherits_protection and (needs := _needs(protection, service, routes)):
             yield OpenDomains(service, needs)
 
 

@@ -48,10 +48,6 @@ class Candidate(Struct, frozen=True):
 
     id: str
     address: str
-    # COMPAT(peer 0.7): Under a leader without it, a manager of 0.7 runs rollouts itself.
-    runs_rollouts: bool = True
-    # COMPAT(peer 0.7): Without it, a manager of 0.7 lets a node shut down at once.
-    runs_shutdowns: bool = True
     is_alone: bool = False
 
 

@@ -33,7 +33,7 @@ from scripts.benchmarks.tools.host import MEGABYTE, peak_megabytes, wait_until
 from scripts.benchmarks.tools.processor_time import processor_seconds
 from tests.e2e.cluster import ROOT, Cluster, container_of
 from tests.e2e.images.database_images import POSTGRES, import_postgres
-from tests.upgrade.versions import SEVENTH, TODAY, Version, earlier
+from tests.upgrade.versions import EIGHTH, TODAY, Version, earlier
 
 _FILES_PER_MEGABYTE, _ROWS_PER_MEGABYTE = 10, 1000
 _SAMPLE_SECONDS = 0.1
@@ -193,7 +193,7 @@ def backups(
     if changes := [part for part in parts if part in _CHANGES]:
         found = {f"{megabytes} MB": _measure(changes, megabytes) for megabytes in sizes}
     if "unchanged" in parts:
-        with earlier(SEVENTH) as release:
+        with earlier(EIGHTH) as release:
             found["unchanged"] = {"last release": _unchanged(release), "now": _unchanged(TODAY)}
     if "recovery" in parts:
         found["recovery"] = recovery(recovery_megabytes)

@@ -99,7 +99,7 @@ class OwedUrls(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
     """URLs that have not worked since a rollout broke them.
 
     Attributes:
-        rollout: the `uid` of the record. A manager of 0.7 leaves the field to the next one.
+        rollout: the `uid` of the record. An earlier release may have left it to the next one.
         working: they responded without a server error before, and `served` with 2xx or 3xx.
     """
 
@@ -141,7 +141,7 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     is_last_version: bool = True
     caller: Caller
     account: str = ""
-    # COMPAT(peer 0.7): A manager of 0.7 cannot decode the record without it.
+    # COMPAT(peer 0.8): Its managers cannot decode the record without it.
     manager: NodeID
     requests: tuple[tuple[str, int], ...] = ()
     services: Mapping[str, StoredStep] = msgspec.field(default_factory=dict)

@@ -91,7 +91,7 @@ def test_each_exception_is_still_needed(sources) -> None:
         "# COMPAT(node 0.4): why",
         "# COMPAT(stored 0.4.0): why",
         "# COMPAT(peer 9.9): why",
-        "# COMPAT(peer 0.6): why",
+        "# COMPAT(peer 0.7): why",
         "# COMPAT(input 0.6): why",
         "# COMPAT(stored 0.4):",
         '"""COMPAT(stored 0.4): the first line of a docstring is its summary."""',

@@ -16,12 +16,12 @@ _COMPOSE = """
 
 
 def test_domain_key_and_flag_work_with_an_older_manager(
-    seventh: Version, tmp_path: Path
+    eighth: Version, tmp_path: Path
 ) -> None:
     project = with_domains(
         project_of(tmp_path, {"compose.yaml": _COMPOSE}), {"api": "b.test:80"}
     )
     sent = json.dumps(project.document).encode()
-    labels = json.loads(seventh.run("converted_labels.py", told=sent))
+    labels = json.loads(eighth.run("converted_labels.py", told=sent))
     assert labels["web"][DOMAIN_LABEL] == "a.test:80"
     assert labels["api"][DOMAIN_LABEL] == "b.test:80"

@@ -49,7 +49,7 @@ def test_problems_have_only_the_kinds_that_released_clients_decode() -> None:
 
 
 def test_client_of_the_last_release_decodes_every_kind_with_the_fields_of_today(
-    seventh: Version,
+    eighth: Version,
 ) -> None:
     edit = ComposeEdit(key="image", value="web:2")
     actions = (
@@ -67,5 +67,5 @@ def test_client_of_the_last_release_decodes_every_kind_with_the_fields_of_today(
         for kind in ProblemKind
         for severity in Severity
     ]
-    decoded = seventh.run("decoded_problems.py", told=msgspec.json.encode(problems))
+    decoded = eighth.run("decoded_problems.py", told=msgspec.json.encode(problems))
     assert decoded.decode().split() == [problem.id for problem in problems]

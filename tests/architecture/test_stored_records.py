@@ -13,8 +13,12 @@ from tests.upgrade import stored
 from tests.upgrade.difference import lost
 from tests.upgrade.versions import TODAY, Version
 
-UNUSED_FIELDS = {"agent.images.on_disk.layers:Unpacked: blob is gone"}
-"""Removed fields of a host's files, which the last release neither reads nor requires."""
+UNUSED_FIELDS = {
+    "agent.images.on_disk.layers:Unpacked: blob is gone",
+    "manager.store.election:Candidate: runs_rollouts is gone",
+    "manager.store.election:Candidate: runs_shutdowns is gone",
+}
+"""Removed fields of a host's files and the leader key, which the last release does not need."""
 
 
 def records(lines: bytes) -> dict[str, list[object]]:
@@ -54,8 +58,8 @@ def lost_by_release(written: bytes, release: Version) -> set[str]:
     return gone
 
 
-def test_last_release_preserves_records_written_by_current_version(seventh: Version) -> None:
-    assert lost_by_release(written_by(TODAY), seventh) == set()
+def test_last_release_preserves_records_written_by_current_version(eighth: Version) -> None:
+    assert lost_by_release(written_by(TODAY), eighth) == set()
 
 
 def test_current_version_preserves_records_written_by_release(release: Version) -> None:
@@ -65,11 +69,11 @@ def test_current_version_preserves_records_written_by_release(release: Version) 
     assert gone == set()
 
 
-def test_last_release_keeps_a_new_field_in_every_stored_kind(seventh: Version) -> None:
+def test_last_release_keeps_a_new_field_in_every_stored_kind(eighth: Version) -> None:
     with_new_field = b"".join(
         b"%s %s\n" % (kind.encode(), msgspec.json.encode({**record, "later": 1}))
         for kind, variants in records(written_by(TODAY)).items()
         if kind.startswith(stored.STORE)
         for record in variants
     )
-    assert lost_by_release(with_new_field, seventh) == set()
+    assert lost_by_release(with_new_field, eighth) == set()

@@ -24,9 +24,9 @@ def outcome(running, installed, directory) -> str:
     return subprocess.check_output(command, cwd=directory, text=True).strip()
 
 
-def test_supervisor_of_the_last_release_accepts_this_version(seventh, tmp_path):
-    assert outcome(seventh, TODAY, tmp_path) == "restarts"
+def test_supervisor_of_the_last_release_accepts_this_version(eighth, tmp_path):
+    assert outcome(eighth, TODAY, tmp_path) == "restarts"
 
 
-def test_supervisor_of_this_version_accepts_the_last_release(seventh, tmp_path):
-    assert outcome(TODAY, seventh, tmp_path) == "restarts"
+def test_supervisor_of_this_version_accepts_the_last_release(eighth, tmp_path):
+    assert outcome(TODAY, eighth, tmp_path) == "restarts"

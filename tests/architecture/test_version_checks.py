@@ -11,7 +11,6 @@ from shoal.cli.cluster.upgrade_plan import check_command
 from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import REFUSED_STATUS, record_start
 from shoal.common.this_release import THIS_RELEASE, WAYS_TO_UPGRADE
-from shoal.model.nodes.release import CAPABILITIES_ENTRY
 from shoal.model.releases import OLDEST_VERSION, Format, Release, ways_to_upgrade
 from tests.e2e.cluster import ROOT
 from tests.integration.client.ssh_server import write_program
@@ -70,38 +69,38 @@ def test_oldest_supported_version_is_the_last_release() -> None:
     assert list(RELEASES.values())[-1] == OLDEST_VERSION
 
 
-def test_host_of_the_last_release_upgrades(seventh, tmp_path) -> None:
-    assert Host(seventh, tmp_path).refusals(THIS_RELEASE) == ["", ""]
+def test_host_of_the_last_release_upgrades(eighth, tmp_path) -> None:
+    assert Host(eighth, tmp_path).refusals(THIS_RELEASE) == ["", ""]
     postinst = TODAY.run("host_check.py", str(tmp_path), "upgrade", "check", TODAY.number)
     assert b"may install" in postinst
 
 
-def test_package_skips_versions_only_on_a_stopped_host(sixth, tmp_path) -> None:
-    host = Host(sixth, tmp_path)
+def test_package_skips_versions_only_on_a_stopped_host(seventh, tmp_path) -> None:
+    host = Host(seventh, tmp_path)
     assert WAYS_TO_UPGRADE in host.refusal_of_package(THIS_RELEASE)
     assert host.refusal_of_package(THIS_RELEASE, is_running=False) == ""
     postinst = TODAY.run("host_check.py", str(tmp_path), "upgrade", "check", TODAY.number)
     assert b"may install" in postinst
 
 
-def test_later_release_says_whether_it_can_skip_versions(seventh, tmp_path) -> None:
-    for version in (seventh, TODAY):
+def test_later_release_says_whether_it_can_skip_versions(eighth, tmp_path) -> None:
+    for version in (eighth, TODAY):
         host = Host(version, tmp_path / version.number)
-        assert host.refusals(Release("0.10.0", oldest=seventh.number)) == ["", ""]
-        of_package, of_command = host.refusals(Release("0.10.0", oldest="0.9.0"))
-        assert "upgrade all nodes to 0.9 first" in of_package
-        assert "install 0.9 on all nodes first" in of_command
+        assert host.refusals(Release("0.11.0", oldest=eighth.number)) == ["", ""]
+        of_package, of_command = host.refusals(Release("0.11.0", oldest="0.10.0"))
+        assert "upgrade all nodes to 0.10 first" in of_package
+        assert "install 0.10 on all nodes first" in of_command
 
 
-def test_refusal_because_of_the_store_format_counts(seventh, tmp_path) -> None:
-    member = {"version": seventh.number, "current": {"state": 2}, "newest": {"state": 2}}
+def test_refusal_because_of_the_store_format_counts(eighth, tmp_path) -> None:
+    member = {"version": eighth.number, "current": {"state": 2}, "newest": {"state": 2}}
     (tmp_path / "etcd").mkdir()
     (tmp_path / "etcd/format.json").write_text(json.dumps(member))
-    for refusal in Host(seventh, tmp_path).refusals(THIS_RELEASE):
+    for refusal in Host(eighth, tmp_path).refusals(THIS_RELEASE):
         assert "the store has format 2" in refusal
 
 
-@pytest.mark.parametrize(("name", "status"), [("seventh", 0), ("sixth", REFUSED_STATUS)])
+@pytest.mark.parametrize(("name", "status"), [("eighth", 0), ("seventh", REFUSED_STATUS)])
 def test_only_the_last_release_starts_after_this_one(name, status, request, tmp_path) -> None:
     earlier = request.getfixturevalue(name)
     assert Host(TODAY, tmp_path).shoal("upgrade", "check", earlier.number).returncode == status
@@ -115,20 +114,14 @@ def admission_refusal(manager: Version, joining: Release, etcd=(3, 5)) -> str:
     return manager.run("admission.py", told=request.SerializeToString()).decode()
 
 
-def test_managers_admit_this_version_if_it_reads_the_store(seventh) -> None:
-    for manager in (seventh, TODAY):
+def test_managers_admit_this_version_if_it_reads_the_store(eighth) -> None:
+    for manager in (eighth, TODAY):
         assert admission_refusal(manager, THIS_RELEASE) == ""
         refusal = admission_refusal(manager, THIS_RELEASE, etcd=(3, 4))
         assert "the store has format 1, etcd 3.5" in refusal
         assert f"{TODAY.number} on the joining host" in refusal
 
 
-def test_managers_that_are_two_releases_apart_do_not_join(sixth) -> None:
-    assert "too far" in admission_refusal(sixth, THIS_RELEASE)
-    assert "too far" in admission_refusal(TODAY, Release(sixth.number, oldest="0.1.0"))
-
-
-def test_last_release_finds_all_its_capabilities_in_a_node_s_report(seventh) -> None:
-    program = "from shoal.model.capabilities import OWN_CAPABILITIES as e; print(*e, sep='|')"
-    printed = subprocess.check_output([seventh.python, "-I", "-c", program], text=True)
-    assert tuple(printed.strip().split("|")) == CAPABILITIES_ENTRY
+def test_managers_that_are_two_releases_apart_do_not_join(seventh) -> None:
+    assert "too far" in admission_refusal(seventh, THIS_RELEASE)
+    assert "too far" in admission_refusal(TODAY, Release(seventh.number, oldest="0.1.0"))

@@ -11,14 +11,14 @@ from tests.upgrade.difference import lost
 from tests.upgrade.versions import TODAY, Version
 from tests.upgrade.vocabulary import RESERVED
 
-REMOVED_ROUTES = {
-    f"GET /shoal/images/{route}/?{parameter}"
-    for route in ("allow", "relay")
-    for parameter in ("node", "ticket")
-}
+REMOVED_ROUTES: set[str] = set()
 """Undocumented inputs that matter to the last release only beside an older one."""
 
-REMOVED_WORDS = {"shoal/shoal deploy/--host"}
+REMOVED_WORDS = {
+    "messages/shoal.CheckSharingRequest",
+    "messages/shoal.CheckSharingResponse",
+    "messages/shoal.Images/CheckSharing",
+}
 """Older spellings, and messages that the last release neither sends nor needs."""
 
 NEW_LABELS: set[str] = set()
@@ -39,12 +39,12 @@ def reserved_numbers(messages: dict[str, dict[str, Any]]) -> Iterator[tuple[str,
         yield from ((message, number) for number in fields if fields[number] == RESERVED)
 
 
-def test_routes_of_the_last_release_still_exist(seventh: Version) -> None:
-    assert removed("routes.py", seventh) == REMOVED_ROUTES
+def test_routes_of_the_last_release_still_exist(eighth: Version) -> None:
+    assert removed("routes.py", eighth) == REMOVED_ROUTES
 
 
-def test_vocabulary_of_the_last_release_still_exists(seventh: Version) -> None:
-    assert removed("vocabulary.py", seventh) == REMOVED_WORDS, (
+def test_vocabulary_of_the_last_release_still_exists(eighth: Version) -> None:
+    assert removed("vocabulary.py", eighth) == REMOVED_WORDS, (
         "what the last release's manual shows stays, and a removed field's number is reserved"
     )
 
@@ -56,8 +56,8 @@ def labels(version: Version) -> set[str]:
     return {*words["labels of services"], *words["labels of secrets and configs"], *options}
 
 
-def test_labels_that_the_last_release_rejects_are_known(seventh: Version) -> None:
-    assert labels(TODAY) - labels(seventh) == NEW_LABELS, (
+def test_labels_that_the_last_release_rejects_are_known(eighth: Version) -> None:
+    assert labels(TODAY) - labels(eighth) == NEW_LABELS, (
         "refuse a plan with a new label while `managers_before` names one, then list the label"
     )
 
@@ -77,9 +77,9 @@ def unreadable(sender: Version, reader: Version) -> list[str]:
     return found
 
 
-def test_a_field_that_the_last_release_does_not_send_has_a_default(seventh: Version) -> None:
-    assert unreadable(seventh, TODAY) == []
+def test_a_field_that_the_last_release_does_not_send_has_a_default(eighth: Version) -> None:
+    assert unreadable(eighth, TODAY) == []
 
 
-def test_the_fields_that_the_last_release_requires_are_still_sent(seventh: Version) -> None:
-    assert unreadable(TODAY, seventh) == []
+def test_the_fields_that_the_last_release_requires_are_still_sent(eighth: Version) -> None:
+    assert unreadable(TODAY, eighth) == []

@@ -21,7 +21,7 @@ from tests.faults.services import PORT
 from tests.faults.sick_faults import damaged_file, damaged_store, stalled_share, starved_cpu
 from tests.faults.symptoms import Symptom, reported_by
 from tests.polling import eventually
-from tests.upgrade.versions import RELEASES, SEVENTH
+from tests.upgrade.versions import EIGHTH, RELEASES
 
 
 def _lost(host: str) -> Symptom:
@@ -82,7 +82,7 @@ def _join_mesh(hosts: Hosts, host: str) -> str:
 
 def upgrade(now: Round) -> Iterator[None]:
     host = now.victim()
-    now.describe(f"{host} returns to {RELEASES[SEVENTH]} and is upgraded")
+    now.describe(f"{host} returns to {RELEASES[EIGHTH]} and is upgraded")
     link = now.hosts.scratch / host / EARLIER_VERSION
     link.symlink_to(now.hosts.earlier_version.shoal)
     now.hosts.sandbox("stop", host)

@@ -24,7 +24,7 @@ from tests.faults.instrumented_host import CLOCK_OFFSET
 from tests.polling import eventually
 from tests.servers.http_receiver import HttpReceiver, http_receiver
 from tests.servers.stallable_share import StallableShare, stallable_share
-from tests.upgrade.versions import SEVENTH, Version, earlier
+from tests.upgrade.versions import EIGHTH, Version, earlier
 
 MANAGERS = ("m1", "m2", "m3")
 WORKERS = ("w1", "w2")
@@ -81,7 +81,7 @@ class Hosts(MeshCluster):
 
     @cached_property
     def earlier_version(self) -> Version:
-        return self._cleanup.enter_context(earlier(SEVENTH))
+        return self._cleanup.enter_context(earlier(EIGHTH))
 
     @cached_property
     def alert_receiver(self) -> HttpReceiver:

@@ -17,7 +17,7 @@ from tests.machine.test_package_upgrade import LIVES, NEXT, RUNNING, install
 from tests.machine.test_released_packages import released_package
 from tests.systems.laptop import Laptop
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
-from tests.upgrade.versions import SEVENTH, SIXTH
+from tests.upgrade.versions import EIGHTH, SEVENTH
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
@@ -32,13 +32,13 @@ def broken(package: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def host(package, broken, tmp_path_factory) -> Iterator[ScratchSystem]:
-    """A manager of 0.6.0 with one task."""
+    """A manager of 0.7.0 with one task."""
     place = tmp_path_factory.mktemp("hosts") / "m1"
     with scratch_system(release_root("bookworm"), place, systemd=True) as system:
         connect([system])
-        system.bring(package, broken, *map(released_package, (SIXTH, SEVENTH)))
+        system.bring(package, broken, *map(released_package, (SEVENTH, EIGHTH)))
         system.bring(ROOT / "build/images/busybox-latest.tar")
-        system.run(f"""{WITHOUT_CRUN}; {install("0.6.0")}
+        system.run(f"""{WITHOUT_CRUN}; {install("0.7.0")}
             docker swarm init --advertise-addr 192.0.2.10; docker load -i busybox-latest.tar
             docker service create -d --init busybox sleep 100000""")
         system.until(f"{LIVES} >lives")
@@ -63,20 +63,20 @@ def test_host_that_skipped_a_version_names_the_crash_and_takes_another_package(
     host, laptop
 ) -> None:
     said = host.run(f"systemctl stop shoal; echo agent >/etc/broken; ! {_INSTALL_NEXT}")
-    assert "The host cannot return to 0.6.0" in said
+    assert "The host cannot return to 0.7.0" in said
     assert host.run(CONSISTENT) == "installed"
     for command in ("docker ps", "shoal status", "shoal restart"):
         assert "RuntimeError: broken agent" in host.run(f"! timeout 60 {command}")
-    laptop.shoal("cluster", "upgrade", "m1", "--package", released_package(SEVENTH))
-    check_runs(host, "0.7.0")
+    laptop.shoal("cluster", "upgrade", "m1", "--package", released_package(EIGHTH))
+    check_runs(host, "0.8.0")
 
 
 def test_build_that_cannot_be_imported_is_never_started(host: ScratchSystem) -> None:
     supervisor = host.run("systemctl show -p MainPID shoal")
     said = host.run(f"echo import >/etc/broken; ! {_INSTALL_NEXT}")
-    assert "RuntimeError: broken import. The host stays on its previous build, 0.7.0" in said
+    assert "RuntimeError: broken import. The host stays on its previous build, 0.8.0" in said
     assert host.run("systemctl show -p MainPID shoal") == supervisor
-    check_runs(host, "0.7.0")
+    check_runs(host, "0.8.0")
 
 
 @pytest.mark.parametrize("part", ["agent", "supervisor"])
@@ -84,28 +84,28 @@ def test_host_returns_to_a_release_and_stays_unlocked(host: ScratchSystem, part:
     host.until("docker swarm update --autolock=true")
     said = host.run(f"echo {part} >/etc/broken; ! {_INSTALL_NEXT}")
     assert f"RuntimeError: broken {part}" in said
-    assert "The host has returned to its previous build, 0.7.0" in said
+    assert "The host has returned to its previous build, 0.8.0" in said
     assert host.run("docker info -f '{{.Swarm.LocalNodeState}}'") == "active"
-    check_runs(host, "0.7.0")
+    check_runs(host, "0.8.0")
 
 
 def test_host_returns_although_dpkg_was_killed(host, broken) -> None:
-    host.run(f"""{install("0.7.0")}; echo manager >/etc/broken
+    host.run(f"""{install("0.8.0")}; echo manager >/etc/broken
         setsid dpkg -i {broken.name} >dpkg.log 2>&1 & dpkg=$!
         until systemctl show -p ActiveState shoal-upgrade | grep -q activating; do
             kill -0 $dpkg; sleep 0.1
         done
         kill -KILL -- -$dpkg""")
     host.until("grep 'returned to its previous build' /usr/lib/shoal/failed-upgrade")
-    host.until(f"{RUNNING} | grep 0.7.0")
+    host.until(f"{RUNNING} | grep 0.8.0")
     assert "the upgrade has failed" in host.run("dpkg --configure -a")
-    check_runs(host, "0.7.0")
+    check_runs(host, "0.8.0")
 
 
 def test_next_upgrade_works_on_a_locked_manager(host, laptop, package) -> None:
     host.run("docker swarm unlock-key -q >key; systemctl restart shoal")
     assert "has not served yet" in host.run(install(__version__))
-    assert host.run(BUILDS).split() == ["0.7.0", __version__]
+    assert host.run(BUILDS).split() == ["0.8.0", __version__]
     host.run("docker swarm unlock <key")
     host.until(f'test "$({BUILDS})" = {__version__}')
     check_runs(host, __version__)

@@ -16,11 +16,11 @@ from tests.systems.laptop import Laptop
 from tests.systems.packages import build_native
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
 from tests.upgrade.switching import check_names_both_ways
-from tests.upgrade.versions import FIRST, RELEASES, SECOND, SEVENTH, SIXTH, unpack
+from tests.upgrade.versions import EIGHTH, FIRST, RELEASES, SECOND, SEVENTH, unpack
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
-_TOO_OLD = [commit for commit in RELEASES if commit not in (FIRST, SEVENTH)]
+_TOO_OLD = [commit for commit in RELEASES if commit not in (FIRST, EIGHTH)]
 """The releases that have a package, and cannot run beside this version."""
 _OLD_KEEPALIVED = """
 test ! -e /usr/sbin/keepalived; mkdir /etc/keepalived
@@ -50,7 +50,7 @@ def debian() -> str:
 def host(commit: str, debian: str, package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
     """A manager of a release with one task."""
     files = [
-        *map(released_package, {commit, SEVENTH}),
+        *map(released_package, {commit, EIGHTH}),
         ROOT / "build/images/busybox-latest.tar",
     ]
     with scratch_system(release_root(debian), tmp_path / "m1", systemd=True) as system:
@@ -78,7 +78,7 @@ def check_runs(host: ScratchSystem, version: str) -> None:
 
 
 @pytest.mark.parametrize("debian", ["bookworm", "trixie"])
-@pytest.mark.parametrize("commit", [SEVENTH], ids=["last"])
+@pytest.mark.parametrize("commit", [EIGHTH], ids=["last"])
 def test_last_release_is_upgraded_under_its_task_and_returns(host, commit, upgrade) -> None:
     reads_secret = "docker exec $(docker ps -qf name=reader) cat /run/secrets/word"
     host.run("printf stored | docker secret create word -")
@@ -108,13 +108,13 @@ def test_older_release_is_upgraded_only_while_it_is_stopped(host, commit, upgrad
         assert state == "inactive\ndisabled"
 
 
-@pytest.mark.parametrize("commit", [SIXTH], ids=RELEASES.get)
+@pytest.mark.parametrize("commit", [SEVENTH], ids=RELEASES.get)
 def test_host_goes_through_the_last_release_and_returns_only_to_that(host, upgrade) -> None:
-    host.run(install("0.7.0"))
-    check_runs(host, "0.7.0")
+    host.run(install("0.8.0"))
+    check_runs(host, "0.8.0")
     upgrade()
     check_runs(host, __version__)
-    assert "downgraded only as far as 0.7" in host.run(f"! {install('0.6.0')}")
+    assert "downgraded only as far as 0.8" in host.run(f"! {install('0.7.0')}")
     check_runs(host, __version__)
-    host.run(install("0.7.0"))
-    check_runs(host, "0.7.0")
+    host.run(install("0.8.0"))
+    check_runs(host, "0.8.0")

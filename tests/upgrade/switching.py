@@ -89,7 +89,7 @@ def await_connected(cluster: Cluster, manager: str) -> None:
 
 def check_names_both_ways(refusal: str) -> None:
     said = " ".join(refusal.split())
-    assert "upgrade all nodes to 0.7 first" in said
+    assert "upgrade all nodes to 0.8 first" in said
     assert "stop Shoal on all hosts" in said
 
 

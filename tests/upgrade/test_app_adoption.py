@@ -217,7 +217,7 @@ def check_rules(shop: App, values: str) -> None:
 
 
 @since_second
-def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release, seventh):
+def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release, eighth):
     cluster, shop, blog = user.cluster, App(user, "shop"), App(user, "blog")
     has_settings = release.commit != SECOND
     db, level = ("two", "debug") if has_settings else ("one", "info")
@@ -236,7 +236,7 @@ def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release
     assert (shop.history(), cluster.containers()) == (history, containers)
     check_rules(shop, f"{db} {level}")
 
-    take(cluster, "m1", seventh, manager="m1")
+    take(cluster, "m1", eighth, manager="m1")
     shop.shoal("env", "set", "DB=three")
     shop.deploy("6", "1")
     shop.shoal("scale", "web=2")

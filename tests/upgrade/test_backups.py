@@ -142,10 +142,10 @@ def test_copy_of_the_first_release_s_state_is_restored(user, release) -> None:
 
 
 @pytest.mark.parametrize("newer", ["m1", "w1"])
-def test_volume_is_backed_up_and_restored_during_a_rolling_upgrade(seventh, tmp_path, newer):
+def test_volume_is_backed_up_and_restored_during_a_rolling_upgrade(eighth, tmp_path, newer):
     """Then the leader changes its version, and uses the repository that the other one made."""
     tool("restic")
-    with release_sandbox(seventh, 1, 1) as cluster:
+    with release_sandbox(eighth, 1, 1) as cluster:
         cluster.load("demo-web-1")
         user = User(cluster, tmp_path / "shop")
         (user.folder / "compose.yaml").write_text(WITH_VOLUME)
@@ -156,7 +156,7 @@ def test_volume_is_backed_up_and_restored_during_a_rolling_upgrade(seventh, tmp_
         user.shoal("backup", "schedule", "@yearly", f"--to={tmp_path}/to", "--volumes")
         first = user.shoal("app", "backups", "shop").splitlines()[1].split()[0]
         user.exec("shop_web", "sh", "-c", "echo second >/data/row")
-        restart_with(cluster, "m1", seventh if newer == "m1" else TODAY)
+        restart_with(cluster, "m1", eighth if newer == "m1" else TODAY)
         await_connected(cluster, "m1")
         user.shoal("app", "backup", "shop")
         user.shoal("app", "restore", "shop", "--yes", "--backup", first)

@@ -53,7 +53,9 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path
     assert rows(hosts, "m2") == {"saved"}
 
 
-@pytest.mark.parametrize("release", ["fourth", "fifth", "sixth", "seventh"], indirect=True)
+@pytest.mark.parametrize(
+    "release", ["fourth", "fifth", "sixth", "seventh", "eighth"], indirect=True
+)
 def test_backups_with_images_bring_the_app_back_without_its_project(hosts, tmp_path):
     shutil.rmtree(tmp_path / "shop")
     restart_with(hosts, "m2", TODAY)

@@ -9,7 +9,7 @@ __all__ = ["added_data", "blog", "cluster"]
 
 pytestmark = [*MARKS, pytest.mark.slow]
 
-_WITH_MESH = ("third", "fourth", "fifth", "sixth", "seventh")
+_WITH_MESH = ("third", "fourth", "fifth", "sixth", "seventh", "eighth")
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 def test_older_worker_shows_the_advice_and_follows_the_new_cluster(
-    seventh: Version, tmp_path: Path
+    eighth: Version, tmp_path: Path
 ) -> None:
-    with release_sandbox(seventh, 1, 1, kind=MeshCluster) as hosts:
+    with release_sandbox(eighth, 1, 1, kind=MeshCluster) as hosts:
         restart_with(hosts, "m1", TODAY)
         return_to_snapshot(hosts, tmp_path / "etcd", worker_calls_late=False)
         assert "--force-new-cluster" in hosts.docker("w1", "info", "-f", "{{.Swarm.Error}}")

@@ -1,4 +1,4 @@
-"""An app on the ingress of 0.3.0 is upgraded directly, and two of its hosts go back to 0.7.0.
+"""An app on the ingress of 0.3.0 is upgraded directly, and two of its hosts go back to 0.8.0.
 
 In between, the cluster gets a floating IP, a trusted proxy, a DNS zone, a reboot schedule
 and a git source.
@@ -219,12 +219,12 @@ def go_back(shop: Shop, release: Version) -> None:
 @pytest.mark.root
 @pytest.mark.e2e
 @pytest.mark.timeout(1800)
-def test_app_on_the_ingress_through_upgrade_and_downgrade(shop: Shop, seventh: Version) -> None:
+def test_app_on_the_ingress_through_upgrade_and_downgrade(shop: Shop, eighth: Version) -> None:
     upgrade(shop)
     use_the_new_client(shop)
     deploy_from_git(shop)
     use_the_new_features(shop)
-    use_the_old_client(shop, seventh)
-    go_back(shop, seventh)
+    use_the_old_client(shop, eighth)
+    go_back(shop, eighth)
     for host in HOSTS:
         assert "Traceback" not in shop.cluster.log(host)

@@ -16,7 +16,7 @@ from tests.upgrade.versions import TODAY, Version
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-def test_client_is_hidden_once_both_nodes_are_upgraded(seventh: Version) -> None:
+def test_client_stays_connected_and_hidden_with_any_versions(eighth: Version) -> None:
     def connect() -> str:
         client = socket.create_connection((cluster.hosts["w1"]["address"], 8080), timeout=10)
         sockets.enter_context(client)
@@ -25,7 +25,7 @@ def test_client_is_hidden_once_both_nodes_are_upgraded(seventh: Version) -> None
         pairs.append((client, server))
         return seen
 
-    with release_sandbox(seventh, 1, 1) as cluster, ExitStack() as sockets:
+    with release_sandbox(eighth, 1, 1) as cluster, ExitStack() as sockets:
         cluster.load("busybox-latest")
         cluster.docker("m1", "service", "create", "-q", "--name=mail", "-p", "8080:80",
                        "--constraint=node.role==manager", "--no-resolve-image",
@@ -38,16 +38,9 @@ def test_client_is_hidden_once_both_nodes_are_upgraded(seventh: Version) -> None
         listener.listen()
         pairs: list[tuple[socket.socket, socket.socket]] = []
         eventually(connect, bool, ignoring=(ConnectionRefusedError,))
-        for host, version, is_private in (
-            ("w1", TODAY, True),
-            ("m1", TODAY, False),
-            ("w1", seventh, True),
-            ("w1", TODAY, False),
-            ("m1", seventh, True),
-            ("w1", seventh, True),
-        ):
+        for host, version in (("w1", TODAY), ("m1", TODAY), ("w1", eighth), ("m1", eighth)):
             take(cluster, host, version, manager="m1")
-            eventually(lambda: ip_address(connect()).is_private, is_private.__eq__)
+            assert not ip_address(connect()).is_private
             for client, server in pairs:
                 for sender, receiver in ((server, client), (client, server)):
                     sender.sendall(b"ping")

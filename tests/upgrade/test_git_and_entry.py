@@ -231,10 +231,8 @@ def check_entry_follows_the_nodes(site: Site) -> None:
     eventually(lan.holders, lambda left: not left)
 
 
-def test_state_of_0_4_is_whole_and_works_after_the_upgrade(
-    site: Site, seventh: Version
-) -> None:
-    upgrade(site, seventh)
+def test_state_of_0_4_is_whole_and_works_after_the_upgrade(site: Site, eighth: Version) -> None:
+    upgrade(site, eighth)
     check_push_deploys(site)
     check_review_app(site)
     check_held_deploy(site)

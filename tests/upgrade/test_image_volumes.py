@@ -35,7 +35,7 @@ def cluster(fourth: Version) -> Iterator[Cluster]:
 
 
 def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
-    cluster: Cluster, seventh: Version, tmp_path: Path
+    cluster: Cluster, eighth: Version, tmp_path: Path
 ) -> None:
     run = partial(shoal, cluster, "m1")
     (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": SERVICES}))
@@ -56,7 +56,7 @@ def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
     assert NOTICE not in deploy()
     eventually(forecast, lambda text: "its data in /data is there" in text)
 
-    for version in (seventh, TODAY):
+    for version in (eighth, TODAY):
         take(cluster, "m1", version, manager="m1")
     eventually(forecast, lambda text: "its data in /data is there" in text)
     assert "its data in /data is there" in run("status", "--node-loss")

@@ -68,7 +68,7 @@ class Container:
 
 
 def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
-    host: Cluster, seventh: Version
+    host: Cluster, eighth: Version
 ) -> None:
     def await_answers() -> None:
         eventually(lambda: [container.resolves() for container in containers], all)
@@ -84,7 +84,7 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
             await_answers()
             os.kill(host.pids("m1")["agent"], signal.SIGKILL)
             await_answers()
-        for version in (seventh, TODAY):
+        for version in (eighth, TODAY):
             host.sandbox("stop", "m1")
             await_answers()  # from the interim server
             start_with(host, "m1", version)

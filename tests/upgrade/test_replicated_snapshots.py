@@ -86,7 +86,7 @@ def test_copies_whose_marks_have_no_generation_stay_current(database, tmp_path) 
     check_failover(database)
 
 
-@pytest.mark.parametrize("release", ["seventh"], indirect=True)
+@pytest.mark.parametrize("release", ["eighth"], indirect=True)
 def test_copies_stay_current_across_versions_and_a_snapshot_is_compared(
     database, release, tmp_path
 ) -> None:

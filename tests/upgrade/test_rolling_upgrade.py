@@ -95,7 +95,7 @@ def check_both_clients_deploy(cluster: Cluster, data, release: Version, host: st
         data.check_deploy_through(host)
 
 
-@pytest.mark.parametrize(("release", "network"), [("seventh", "mesh")], indirect=["release"])
+@pytest.mark.parametrize(("release", "network"), [("eighth", "mesh")], indirect=["release"])
 def test_upgrade_from_the_last_release_loses_nothing(
     cluster, release, added_data, blog
 ) -> None:
@@ -111,7 +111,7 @@ def test_upgrade_from_the_last_release_loses_nothing(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", ["seventh"], indirect=True)
+@pytest.mark.parametrize("release", ["eighth"], indirect=True)
 @pytest.mark.parametrize("network", ["plain", "mesh"])
 def test_rolling_upgrade_loses_no_data_and_no_request(
     cluster, release, added_data, blog
@@ -137,7 +137,7 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("release", "network"), [("seventh", "mesh")], indirect=["release"])
+@pytest.mark.parametrize(("release", "network"), [("eighth", "mesh")], indirect=["release"])
 def test_whole_cluster_returns_to_the_last_release(cluster, release, added_data, blog) -> None:
     with nothing_lost(cluster, blog, added_data):
         for version in (TODAY, release):
@@ -149,12 +149,12 @@ def test_whole_cluster_returns_to_the_last_release(cluster, release, added_data,
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("release", "network"), [("first", "plain"), ("sixth", "mesh")], indirect=["release"]
+    ("release", "network"), [("first", "plain"), ("seventh", "mesh")], indirect=["release"]
 )
 def test_older_cluster_goes_through_the_last_release(
-    cluster, seventh, added_data, blog
+    cluster, release, seventh, eighth, added_data, blog
 ) -> None:
     with nothing_lost(cluster, blog, added_data):
-        for version in (seventh, TODAY):
+        for version in (eighth, TODAY) if release == seventh else (seventh, eighth, TODAY):
             for host in HOSTS:
                 take(cluster, host, version)

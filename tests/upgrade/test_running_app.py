@@ -179,11 +179,11 @@ def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
                 connections.close()
 
 
-def test_app_runs_through_upgrade_and_downgrade(shop: Shop, seventh: Version) -> None:
+def test_app_runs_through_upgrade_and_downgrade(shop: Shop, eighth: Version) -> None:
     address = shop.addresses["db"]
     with shop.under_traffic():
         upgrade_directly(shop.cluster)
-    shop.check_clients(TODAY, seventh)
+    shop.check_clients(TODAY, eighth)
     shop.restart("db")
     assert shop.run("db", "hostname -i") == address
     shop.restart("far")
@@ -195,11 +195,11 @@ def test_app_runs_through_upgrade_and_downgrade(shop: Shop, seventh: Version) ->
     for (client, _), connections in shop.calls.items():
         if client != "near":  # it is start-first
             assert connections.sources_of_new() == {shop.addresses[client]}
-    shop.check_clients(TODAY, seventh)
+    shop.check_clients(TODAY, eighth)
 
     for host in ("w1", "m1"):
         with shop.under_traffic():
-            take(shop.cluster, host, seventh, manager="m1")
+            take(shop.cluster, host, eighth, manager="m1")
     assert shop.run("db", "hostname -i") == address
     shop.restart("db")
     assert shop.run("db", "cat /config/db.conf /config/state") == "2written"

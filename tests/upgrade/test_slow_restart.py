@@ -20,9 +20,9 @@ pytestmark = [
 
 
 @pytest.fixture
-def cluster(seventh: Version) -> Iterator[Cluster]:
+def cluster(eighth: Version) -> Iterator[Cluster]:
     """Three managers of the last release, with a task on each."""
-    with release_sandbox(seventh, 3, 0) as found:
+    with release_sandbox(eighth, 3, 0) as found:
         found.load("demo-web-1")
         found.docker("m1", "service", "create", "--name=web", "--replicas=3", "demo/web:1")
         assert all(found.containers_on(host, "web") for host in found.hosts)
@@ -45,7 +45,7 @@ def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) ->
 
 
 @pytest.mark.parametrize(
-    ("release", "flags"), [("first", ()), ("sixth", ("--mesh",))], indirect=["release"]
+    ("release", "flags"), [("first", ()), ("seventh", ("--mesh",))], indirect=["release"]
 )
 def test_direct_upgrade_keeps_the_tasks_of_hosts_that_start_late(release, flags) -> None:
     with release_sandbox(release, 3, 1, *flags) as cluster:

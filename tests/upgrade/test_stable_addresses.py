@@ -26,7 +26,7 @@ def host(third: Version) -> Iterator[Cluster]:
 
 
 def test_connections_survive_upgrade_and_downgrade(
-    host: Cluster, seventh: Version, tmp_path: Path
+    host: Cluster, eighth: Version, tmp_path: Path
 ) -> None:
     def in_namespace(service: str) -> socket.socket:
         made = inside(f"/proc/{pid_of(host, 'm1', f'{APP}_{service}')}/ns/net", socket.socket)
@@ -54,5 +54,5 @@ def test_connections_survive_upgrade_and_downgrade(
     check_connection_survives(partial(upgrade_directly, host))
     host.docker("m1", "service", "update", "--force", "-q", f"{APP}_db")
     app.check("m1", address)
-    for version in (seventh, TODAY):
+    for version in (eighth, TODAY):
         check_connection_survives(partial(restart_with, host, "m1", version))

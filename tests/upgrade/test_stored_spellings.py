@@ -10,7 +10,7 @@ from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import check_no_daemon_failed, upgrade_directly
 from tests.upgrade.user import User
-from tests.upgrade.versions import Version, since_second
+from tests.upgrade.versions import Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 
@@ -23,7 +23,17 @@ WEB = {
 }
 
 
-@since_second
+@pytest.mark.parametrize(
+    "release",
+    [
+        *(
+            pytest.param(name, marks=pytest.mark.slow)
+            for name in ("second", "third", "fourth", "fifth", "sixth")
+        ),
+        "seventh",  # the last release that accepted the key
+    ],
+    indirect=True,
+)
 def test_stored_project_with_the_old_domain_key_keeps_working(
     release: Version, tmp_path: Path
 ) -> None:

@@ -105,9 +105,10 @@ def check_refused_on_a_stopped_host(cluster: Cluster, host: str, release: Versio
 @pytest.mark.parametrize(
     ("release", "network"),
     [
-        ("sixth", "plain"),
+        ("seventh", "plain"),
         *marked_slow(("first", "plain"), ("second", "plain"), ("third", "mesh")),
-        *marked_slow(("fourth", "plain"), ("fifth", "plain"), ("sixth", "mesh")),
+        *marked_slow(("fourth", "plain"), ("fifth", "plain"), ("sixth", "plain")),
+        *marked_slow(("seventh", "mesh")),
     ],
     indirect=["release"],
 )
@@ -140,8 +141,8 @@ def check_old_client(cluster: Cluster, release: Version) -> None:
 @pytest.mark.parametrize(
     ("release", "network", "verb"),
     [
-        ("sixth", "plain", "stop"),
-        *marked_slow(("sixth", "mesh", "kill"), ("first", "plain", "stop")),
+        ("seventh", "plain", "stop"),
+        *marked_slow(("seventh", "mesh", "kill"), ("first", "plain", "stop")),
     ],
     indirect=["release"],
 )

@@ -64,11 +64,11 @@ CHANGES = {
 
 
 @pytest.fixture(params=["direct", "upgrade", "downgrade"])
-def versions(request, sixth: Version, seventh: Version) -> tuple[Version, Version]:
+def versions(request, seventh: Version, eighth: Version) -> tuple[Version, Version]:
     pairs = {
-        "direct": (sixth, TODAY),
-        "upgrade": (seventh, TODAY),
-        "downgrade": (TODAY, seventh),
+        "direct": (seventh, TODAY),
+        "upgrade": (eighth, TODAY),
+        "downgrade": (TODAY, eighth),
     }
     return pairs[request.param]
 

@@ -44,7 +44,7 @@ def test_update_moves_only_the_followed_tag_of_an_old_app(
 
 
 def test_image_that_was_rolled_back_before_the_upgrade_stays_rejected(
-    fifth: Version, seventh: Version, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    fifth: Version, eighth: Version, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     build_images()
     monkeypatch.setenv("DOCKER_CONFIG", str(tmp_path / "docker"))
@@ -61,7 +61,7 @@ def test_image_that_was_rolled_back_before_the_upgrade_stays_rejected(
         wiki.shoal("rollback wiki")
         upgrade_directly(node)
 
-        for client in (seventh, TODAY):
+        for client in (eighth, TODAY):
             node.shoal = (str(client.shoal),)
             assert "service web keeps the running image" in wiki.shoal(deploy)
             assert wiki.release() == "one"

@@ -16,13 +16,13 @@ pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 @pytest.fixture
-def cluster(seventh: Version) -> Iterator[Cluster]:
-    with release_sandbox(seventh, 1, 1) as hosts:
+def cluster(eighth: Version) -> Iterator[Cluster]:
+    with release_sandbox(eighth, 1, 1) as hosts:
         hosts.load("busybox-latest")
         yield hosts
 
 
-def test_volume_moves_at_each_stage_of_an_upgrade(cluster: Cluster, seventh: Version) -> None:
+def test_volume_moves_at_each_stage_of_an_upgrade(cluster: Cluster, eighth: Version) -> None:
     def move(target: str, client: Version = TODAY) -> None:
         cluster.shoal = (str(client.shoal),)
         said = shoal(cluster, "m1", "volume", "move", "data", f"--to={target}")
@@ -38,5 +38,5 @@ def test_volume_moves_at_each_stage_of_an_upgrade(cluster: Cluster, seventh: Ver
     move("m1")
     take(cluster, "w1", TODAY, manager="m1")
     await_connected(cluster, "m1")
-    move("w1", seventh)
+    move("w1", eighth)
     move("m1")

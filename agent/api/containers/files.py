@@ -84,9 +84,9 @@ class ArchiveHandlers:
             )
         self._engine.lifecycle.publish(container, "extract-to-dir")
         if call.flag("inPlace") and not call.flag("copyUIDGID"):
+            # COMPAT(peer 0.8): Without this, its command says that the owners are not restored.
             return call.json({"SameOwner": True})
-        # COMPAT(peer 0.7): Without a body, the CLI of 0.7 warns that the owners have changed.
-        return call.json({"InPlace": True}) if call.flag("inPlace") else call.empty(200)
+        return call.empty(200)
 
     @handles(docker_routes.CONTAINER_CHANGES)
     async def changes(self, call: Call) -> web.StreamResponse:

@@ -84,8 +84,7 @@ class ImageSharingHandlers:
     @handles(shoal_routes.IMAGE_ALLOW_RELAY)
     async def allow_relay(self, call: Call) -> web.StreamResponse:
         """Confirm that this host responds, and relays images for nodes with a ticket."""
-        # COMPAT(peer 0.7): A manager of 0.7 signs no tickets for a relay without this field.
-        return call.json({"TakesTickets": True})
+        return call.json({})
 
     @handles(shoal_routes.IMAGE_LAYERS)
     async def layers(self, call: Call) -> web.StreamResponse:

@@ -23,7 +23,6 @@ from shoal import __version__
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.privileges import refuse_outside
-from shoal.model.dockerfile.build_protocol import BUILD_GROUP
 from shoal.model.errors import ClusterError, Unimplemented
 
 _BUILD_ID = "buildkit-controlapi-buildid"
@@ -51,8 +50,6 @@ _LABELS = {
     "org.mobyproject.buildkit.worker.moby.host-gateway-ip": HOST_GATEWAY_ADDRESS,
     # Signals to clients that the engine can export archives and caches, and push.
     "org.mobyproject.buildkit.worker.snapshotter": "overlayfs",
-    # COMPAT(peer 0.7): The CLI of 0.7 sends the attribute only to a builder with this label.
-    BUILD_GROUP: "true",
 }
 
 

@@ -161,7 +161,6 @@ class Session:
         report, routes, volumes, mesh, machine = self._described = self._describe()
         register = dispatcher_pb2.Register(
             routes=routes,
-            merges_peers=True,  # COMPAT(peer 0.7): Its managers read this.
             volumes=_volumes_message(volumes),
             mesh=_mesh_message(mesh),
             machine=_machine_message(machine),

@@ -331,10 +331,7 @@ class NodeImages:
     async def _find(
         self, name: str, *, needs_relay: bool = False
     ) -> images_pb2.FindImageResponse:
-        # COMPAT(peer 0.7): A manager of 0.7 signs no tickets without `takes_tickets`.
-        request = images_pb2.FindImageRequest(
-            image=name, needs_relay=needs_relay, takes_tickets=True
-        )
+        request = images_pb2.FindImageRequest(image=name, needs_relay=needs_relay)
         return await self._ask(lambda stub: stub.Find, request)
 
     async def _ask(

@@ -6,10 +6,9 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 from msgspec import Struct
-from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.api.backups.consent import losses_under_old_leader, refuse, refuse_passphrase
+from manager.api.backups.consent import refuse, refuse_passphrase
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import take_over
 from manager.backup.cluster.status import backup_status, begun_backup
@@ -72,9 +71,6 @@ class BackupHandlers:
         changes = await self._changes(call)
         schedule.check_request(self._memory, request, self._now())
         change = ScheduleChange(delete_backups=request.delete_backups, accept=request.accept)
-        # COMPAT(peer 0.7): Its leader would take another passphrase without consent.
-        refuse_passphrase(changes.risk_of(request), change)
-        refuse(self._losses_under_old_leader(changes, request, change))
         needs_storage = (
             self._memory.all_keyed(VolumeSchedule)
             or changes.has_new_access(request)
@@ -95,16 +91,8 @@ class BackupHandlers:
     async def change_schedule(self, call: Call) -> web.StreamResponse:
         change = await call.body(ScheduleChange)
         changes = await self._changes(call)
-        request = changes.request_for(change)
-        # COMPAT(peer 0.7): Its leader would take another passphrase without consent.
-        refuse_passphrase(changes.risk_of(request), change)
-        losses = self._losses_under_old_leader(changes, request, change)
-        if losses and change.dry_run:
-            return self._changed(call, changes.risk_of(request), losses=losses)
-        refuse(losses)
-        # COMPAT(peer 0.7): Its leader takes the default for a schedule that was turned off.
-        relayed = await self._relay(call, replace(change, keep=request.spec.keep))
-        if relayed is not None:
+        changes.request_for(change)  # an invalid change needs no leader
+        if (relayed := await self._relay(call, change)) is not None:
             return relayed
         async with self._changing:
             request = changes.request_for(change)
@@ -136,12 +124,6 @@ class BackupHandlers:
             await self._write(lambda: deselect_volumes(view, now()))
         if (limit := change.verify_limit) is not None:
             await self._write(lambda: schedule.limit_checks(view, limit, now()))
-
-    def _losses_under_old_leader(
-        self, changes: "ScheduleChanges", request: ScheduleRequest, change: ScheduleChange
-    ) -> list[str]:
-        pruning = changes.pruning_of(request, change)
-        return [] if change.delete_backups else losses_under_old_leader(self._backend, pruning)
 
     @handles(shoal_routes.BACKUP_REVOKE_PASSPHRASES)
     async def revoke_passphrases(self, call: Call) -> web.StreamResponse:

@@ -4,10 +4,10 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from aiohttp import web
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from manager.api.backend import Backend
-from manager.api.backups.consent import losses_under_old_leader, refuse
+from manager.api.backups.consent import refuse
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
@@ -31,7 +31,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
-from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
+from shoal.model.api.schedule_changes import VolumeChange
 from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
@@ -79,12 +79,7 @@ class VolumeBackupHandlers:
         (schedule,) = view.all_keyed(BackupSchedule)
         spec = schedule.spec
         pruning = pruning_of(view, spec.destination, spec.keep, chosen.retention)
-        if not change.delete_backups:
-            refuse(losses_under_old_leader(self._backend, pruning))
-        # COMPAT(peer 0.7): Its leader takes the defaults for what a request leaves out.
-        retention = RetentionChange(**asdict(chosen.retention))
-        whole = replace(change, apps=chosen.apps, retention=retention)
-        if (relayed := await self._relay(call, whole)) is not None:
+        if (relayed := await self._relay(call, change)) is not None:
             return relayed
         async with self._storages.open(None) as repositories:
             await repositories.check_passphrase()

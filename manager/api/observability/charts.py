@@ -35,7 +35,6 @@ from shoal.model.api.routes.shoal_routes import (
 )
 from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import ClusterError, InvalidArgument
-from shoal.model.ingress.recording import RECORDING_RELEASE
 from shoal.model.objects import Node
 
 _SETTLED_SECONDS = 3
@@ -58,7 +57,7 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
     )
     nodes = nodes_to_ask(view, selected_node(view, call))
     hosts = HostQuery(backend, route.path())
-    times = _ResponseTimes(HostQuery(backend, of_times.path(), RECORDING_RELEASE), query)
+    times = _ResponseTimes(HostQuery(backend, of_times.path()), query)
     total: Minutes = [None] * count
     disk: Minutes = [None] * count
     warnings = []

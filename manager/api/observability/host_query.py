@@ -10,7 +10,6 @@ import msgspec
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.state.mixed_versions import runs_before
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.api.routes.docker_routes import PING
@@ -26,10 +25,9 @@ SILENT_SECONDS, PING_SECONDS = 3.0, 5.0
 
 
 class HostQuery:
-    """Sends one log or chart query to many nodes. Only releases from `since` on have `path`."""
+    """Sends one log or chart query to many nodes."""
 
-    def __init__(self, backend: Backend, path: str, since: str = "") -> None:
-        self._since = since
+    def __init__(self, backend: Backend, path: str) -> None:
         self._backend = backend
         self._path = path
         self._turn = asyncio.Lock()
@@ -45,10 +43,6 @@ class HostQuery:
         known = self._backend.operations.memory.node(node)
         if known is None or known.state is NodeState.DOWN:
             raise Unavailable("the node is down")
-        if self._since and runs_before(known, self._since):
-            raise Unavailable(
-                f"the node records them only from Shoal {self._since}: upgrade it"
-            )
         await self._wait_for_turn()
         target = build_target(self._path, query={"query": msgspec.json.encode(query)})
         client = agent_http.agent_client(self._backend.agents, node)

@@ -15,7 +15,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.routes.shoal_routes import HOST_REQUEST_SEARCH
 from shoal.model.errors import PermissionDenied
-from shoal.model.ingress.recording import RECORDING_RELEASE, is_exported, recording_of
+from shoal.model.ingress.recording import is_exported, recording_of
 from shoal.model.ingress.routes import routes_of
 from shoal.model.logs.requests import parse_request
 from shoal.model.logs.search import NO_SERVICE, LogPage
@@ -32,7 +32,7 @@ async def serve_requests(backend: Backend, call: Call) -> web.StreamResponse:
         ended=False,
         skips_archive=False,  # every node is asked, whichever tasks it has
     )
-    hosts = HostQuery(backend, HOST_REQUEST_SEARCH.path(), since=RECORDING_RELEASE)
+    hosts = HostQuery(backend, HOST_REQUEST_SEARCH.path())
     with first_error():
         return await _RequestSearch(backend, hosts, search, selected_node(view, call)).serve(
             call, _notices(view) + withheld

@@ -14,7 +14,6 @@ from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
 from manager.state.app_operations import operation_of, record_of
 from manager.state.keyed_changes import put
-from manager.state.mixed_versions import managers_before
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
@@ -85,11 +84,9 @@ class Continuation:
                 await work.run(partial(_log_result, app), ownership)
 
     def _may_be_outdated(self, order: LifecycleOrder) -> bool:
-        """A manager of 0.7 notes no later command, and a backup of the store has none."""
-        # COMPAT(peer 0.7): The check of the managers' versions.
+        """A backup of the store has none of the commands that came after it."""
         cluster = self._view.cluster()
-        is_recovered = cluster and cluster.forced_at and cluster.forced_at > order.began_at
-        return bool(is_recovered or managers_before(self._view, "0.8"))
+        return bool(cluster and cluster.forced_at and cluster.forced_at > order.began_at)
 
     def _work(self, app: str, kind: OperationKind, order: LifecycleOrder) -> Start | Stop:
         request = app, order.names, timedelta(seconds=order.timeout)

@@ -218,7 +218,7 @@ def _takeover_notice(ports: Ports, route: DomainRoute, tls: int | None) -> str:
 
 def _domains(service: Element) -> Element:
     """Return the service's domains, from either spelling of `x-shoal-domain`."""
-    # COMPAT(peer 0.7): A document that a client has loaded has the key `x-shoal-host`.
+    # COMPAT(peer 0.8): A document that a client has loaded has the key `x-shoal-host`.
     domains, older = service[DOMAIN_KEY], service[WIRE_DOMAIN_KEY]
     if not domains.is_given:
         domains.value = older.value

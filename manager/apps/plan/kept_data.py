@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from manager.operations.wait_until import wait_until
 from manager.state.lifecycle import kept_files
-from manager.state.mixed_versions import managers_before
 from manager.state.view import View
 from manager.store.memory import Memory
 from shoal.model.apps.files.project_binds import seed_images
@@ -87,7 +86,7 @@ def _kept_paths(
     paths: Sequence[str],
     planned: Sequence[ServiceSpec],
 ) -> Sequence[str]:
-    if is_sidecar(spec) or not kept_files.home_of(view, task) or managers_before(view, "0.8"):
+    if is_sidecar(spec) or not kept_files.home_of(view, task):
         return ()
     if task.ended:
         found = kept_files.handover_in_slot(view, kept_files.tasks_of_slot(view, task), spec)

@@ -64,6 +64,5 @@ def require_consent(
     kinds = ", ".join(f'"{kind}"' for kind in dict.fromkeys(risk.kind for risk in stopping))
     raise Conflict(
         f"nothing was changed, because this needs consent: {refusal}. To go on anyway, send"
-        f' "Confirmed": [{kinds}]. The `shoal` command of 0.7 cannot do that with --yes or'
-        " without a terminal: upgrade the client"
+        f' "Confirmed": [{kinds}]'
     )

@@ -81,7 +81,6 @@ class ProjectBinds:
                 excluded=_outermost(layout.volumes_below(path)),
                 is_new=root.volume is not None and not root.state.exists,
                 is_written=root.state.may_be_written,
-                takes_edits=True,
                 known=tuple(sorted(root.reusable)),
                 untracked=()
                 if root.volume

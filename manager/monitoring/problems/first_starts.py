@@ -99,7 +99,7 @@ def _interrupted_start(view: View, app: str, entry: Migration, facts: Facts) -> 
         )
     return Problem(
         id=f"{INTERRUPTED}{entry.service}",
-        # COMPAT(peer 0.7): Its clients cannot decode a new kind.
+        # COMPAT(peer 0.8): Its clients cannot decode a new kind.
         kind=ProblemKind.TASK_FAILED,
         severity=Severity.WARNING,
         title=capitalized(told.title),

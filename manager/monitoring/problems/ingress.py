@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.ingress.front_proxies import forgery_risks, safe_settings
 from manager.ingress.port_conflicts import web_ports
-from manager.ingress.protection_checks import managers_without_protection, open_domains
+from manager.ingress.protection_checks import open_domains
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.down_backends import down_backends, need_of
 from manager.monitoring.problems.facts import Facts
@@ -89,15 +89,10 @@ def unprotected_domains(view: View) -> Iterator[Problem]:
         name, make = service.spec.name, ServiceActions(view, [service.spec])
         unclear = next(filter(None, needs.values()), "")
         first = next(iter(needs))
-        older = managers_without_protection(view)
         actions = [
             make.edit("Edit the labels", ["--label-add", "KEY=VALUE"], setting("labels"))
         ]
-        if older:
-            actions.insert(
-                0, Action(label="Upgrade the managers", command="shoal cluster upgrade")
-            )
-        elif not unclear:
+        if not unclear:
             actions.insert(0, make.restart("Restart, to protect the domain"))
         yield Problem(
             id=f"open-domain/{name}",
@@ -108,7 +103,6 @@ def unprotected_domains(view: View) -> Iterator[Problem]:
             reason=sentences(
                 "The service's Traefik labels ask for a login or limit who may connect, but not"
                 " at this domain",
-                f"Shoal on {listed(older)} is too old to protect it" if older else "",
                 capitalized(unclear)
                 or "It gets that protection with the service's next update or restart. To keep"
                 f" it public, first give it a router with the rule Host(`{first.host}`)",

@@ -21,7 +21,7 @@ def still_kept_networks(view: View) -> Iterator[Problem]:
             continue
         yield Problem(
             id=f"{KEPT_NETWORKS}{name}",
-            # COMPAT(peer 0.7): Its clients cannot decode a new kind.
+            # COMPAT(peer 0.8): Its clients cannot decode a new kind.
             kind=ProblemKind.ROLLOUT_STUCK,
             severity=Severity.WARNING,
             title=f"{name} still has {described(view, service.spec, kept)}",

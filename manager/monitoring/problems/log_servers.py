@@ -24,7 +24,7 @@ def unreachable_log_servers(view: View, facts: Facts) -> Iterator[Problem]:
         hosts = sorted(nodes)
         yield Problem(
             id=f"log-server/{address}",
-            # COMPAT(peer 0.7): Its clients cannot decode a new kind.
+            # COMPAT(peer 0.8): Its clients cannot decode a new kind.
             kind=ProblemKind.NODE_UNREACHABLE,
             severity=Severity.WARNING,
             title=f"The log server {address} is unreachable",

@@ -47,7 +47,7 @@ def partial_updates(view: View, facts: Facts, troubled: Container[str]) -> Itera
             actions = (deploy_again(view, app, "Deploy again"),)
         yield Problem(
             id=f"{PARTLY_UPDATED}{app}",
-            # COMPAT(peer 0.7): Its clients cannot decode a new kind.
+            # COMPAT(peer 0.8): Its clients cannot decode a new kind.
             kind=ProblemKind.ROLLOUT_STUCK,
             severity=Severity.WARNING,
             title=f"{app} is partly updated",

@@ -39,7 +39,7 @@ def admit_request(peer_url: str, release: Release, newest: Format) -> members_pb
     """Describe a joining manager to the cluster's managers."""
     return members_pb2.AdmitRequest(
         peer_url=peer_url,
-        # COMPAT(peer 0.7): It admits a caller without this field unchecked.
+        # A manager that is too old for this one refuses it only by this field.
         version=release.version,
         own_version=release.version,
         oldest_version=release.oldest,

@@ -2,12 +2,10 @@
 
 from msgspec.structs import replace
 
-from manager.state.mixed_versions import runs_before
 from manager.state.view import View
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.recording import (
-    RECORDING_RELEASE,
     check_not_combined,
     is_access_log_flag,
     unused_flags,
@@ -29,16 +27,7 @@ def with_one_recording(view: View, spec: IngressSpec) -> IngressSpec:
         )
     if is_chosen:
         check_not_combined(flags, stored.traefik_arguments)
-    # COMPAT(peer 0.7): Its managers ignore the setting, and its agents print all requests.
-    nodes = view.nodes() if spec.record_requests == "all" else view.manager_nodes()
-    older = sorted(n.name for n in nodes if not n.left and runs_before(n, RECORDING_RELEASE))
-    if is_chosen and older:
-        raise FailedPrecondition(
-            f"--record-requests {spec.record_requests} needs Shoal {RECORDING_RELEASE}:"
-            f" upgrade {', '.join(older)} first"
-        )
-    if is_chosen:
         others = (flag for flag in spec.traefik_arguments if flag not in flags)
         return replace(spec, traefik_arguments=tuple(others))
-    # COMPAT(peer 0.7): Its clients leave out the field, which must not change the setting.
+    # A request that leaves out the field does not change the setting.
     return replace(spec, record_requests="" if flags else stored.record_requests)

@@ -17,7 +17,7 @@ from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.api.routes.shoal_routes import HOLD_START, SERVICE_VERIFY
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus
 from shoal.model.api.volume_transfer import HoldRequest
-from shoal.model.errors import Conflict, ErrorCode, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
 
 
 async def follow_apps(client: Client, hold: str, request: HoldRequest) -> bool:
@@ -26,10 +26,6 @@ async def follow_apps(client: Client, hold: str, request: HoldRequest) -> bool:
     start = partial(client.call, "POST", path, list[RestoreStatus], body=request)
     try:
         restores = await follower.repeat(start)
-    except NotFound as error:
-        if error.code != ErrorCode.UNKNOWN_ROUTE:
-            raise
-        return False  # COMPAT(peer 0.7): Its manager judges only single services.
     except Conflict as error:
         raise Conflict(
             f"the volume is restored, but its apps are not checked: {error}"

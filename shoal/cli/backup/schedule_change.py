@@ -5,10 +5,9 @@ import os
 import sys
 from contextlib import suppress
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from shoal.cli.backup import files
-from shoal.cli.backup.volume_schedule import cluster_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
 from shoal.cli.client.waiting import reminding
@@ -20,7 +19,6 @@ from shoal.model.api.routes.shoal_routes import (
     BACKUP_SCHEDULE_CHANGE,
     BACKUP_STATUS,
     BACKUP_UNSCHEDULE,
-    VOLUME_BACKUPS_OFF,
 )
 from shoal.model.api.schedule_changes import (
     ChangedSchedule,
@@ -113,7 +111,7 @@ async def confirmed_change(
         delete_backups=arguments.yes,
     )
     planned = await _plan(client, change)
-    if await _confirm_losses(client, change, planned):
+    if await _confirm_losses(change, planned):
         change = replace(change, delete_backups=True)
     if planned.risk and not change.confirmed:
         risk, consent = passphrase_risk(planned.risk), consent_of(arguments)
@@ -122,9 +120,6 @@ async def confirmed_change(
         else:
             await ask_for_consent([risk], consent)
             change = replace(change, confirmed=True)
-    # COMPAT(peer 0.7): Its manager ignores `no_volumes`.
-    if change.no_volumes and planned.losses is None:
-        await client.send("DELETE", VOLUME_BACKUPS_OFF.path())
     # A new destination must not meet the old retention. Else the selection stores the new one.
     return change if destination is not None else replace(change, retention=None)
 
@@ -134,9 +129,7 @@ async def confirmed_selection(
 ) -> VolumeChange:
     """Return a selection with the consent that its retention needs."""
     change = ScheduleChange(retention=selection.retention)
-    is_confirmed = arguments.yes or await _confirm_losses(
-        client, change, await _plan(client, change)
-    )
+    is_confirmed = arguments.yes or await _confirm_losses(change, await _plan(client, change))
     return replace(selection, delete_backups=is_confirmed)
 
 
@@ -145,15 +138,11 @@ async def _plan(client: Client, change: ScheduleChange) -> ChangedSchedule:
         return await _send(client, replace(change, dry_run=True))
 
 
-async def _confirm_losses(
-    client: Client, change: ScheduleChange, planned: ChangedSchedule
-) -> bool:
+async def _confirm_losses(change: ScheduleChange, planned: ChangedSchedule) -> bool:
     """Return whether there are losses that the user has agreed to. Raise without consent."""
     if change.delete_backups:
         return False
     losses = planned.losses
-    if losses is None:
-        losses = await _losses_with_old_manager(client, change, planned.status)
     if losses and not has_terminal():
         raise FailedPrecondition(
             f"nothing was changed, because this deletes for good: {'; '.join(losses)}. To keep"
@@ -161,22 +150,6 @@ async def _confirm_losses(
         )
     await confirm_deletion(losses, is_confirmed=False)
     return bool(losses)
-
-
-async def _losses_with_old_manager(
-    client: Client, change: ScheduleChange, status: BackupStatus
-) -> tuple[str, ...]:
-    # COMPAT(peer 0.7): Its manager does not compare a retention with the last one.
-    losses = []
-    if status.schedule and change.keep is not None and change.keep < status.schedule.keep:
-        losses.append(f"the cluster's backups beyond the newest {change.keep}")
-    if change.retention and (present := (await cluster_status(client)).selection):
-        losses += (
-            f"{period} backups of volumes beyond the newest {count}"
-            for period, count in asdict(change.retention.applied_to(present.retention)).items()
-            if count < getattr(present.retention, period)
-        )
-    return tuple(losses)
 
 
 async def apply(client: Client, change: ScheduleChange) -> BackupStatus:

@@ -4,8 +4,6 @@ import argparse
 import re
 import sys
 
-from msgspec.structs import asdict
-
 from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.backup.volume_status import (
@@ -104,11 +102,8 @@ async def selection(client: Client, arguments: argparse.Namespace) -> VolumeChan
         apps = present.apps
     else:
         raise InvalidArgument("--retention is for volumes: add --volumes")
-    # COMPAT(peer 0.7): Its manager takes the defaults for the periods that are left out.
-    counts = asdict(present.retention) if present is not None else {}
-    counts |= arguments.retention or {}
-    retention = RetentionChange(**counts)
-    check_retention(retention.applied_to(Retention()))
+    retention = RetentionChange(**(arguments.retention or {}))
+    check_retention(retention.applied_to(present.retention if present else Retention()))
     return VolumeChange(apps=apps, same_apps=arguments.volumes is None, retention=retention)
 
 

@@ -53,27 +53,12 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _whole_listing(client: Client, route: str, query: dict[str, str]) -> BackupListing:
-    files: list[BackupFile] = []
-    first, last = await _read_pages(client, route, query, files)
-    origin = first.origin
-    same = {"volume": origin.volume, "snapshot": origin.snapshot, "path": first.path}
-    # COMPAT(peer 0.7): Its leader sends one page for each request.
-    while last.files and len(files) < last.total:
-        _, last = await _read_pages(client, route, same | {"offset": str(len(files))}, files)
-    return replace(first, files=tuple(files), total=last.total)
-
-
-async def _read_pages(
-    client: Client, route: str, query: dict[str, str], files: list[BackupFile]
-) -> tuple[BackupListing, BackupListing]:
-    """Add the entries of one response to `files`, and return its first and its last page."""
     async with client.stream("GET", route, query=query | {"all": "1"}) as chunks:
         pages = [page async for page in json_lines(chunks, BackupListing, silence=None)]
     if not pages:
         raise Unavailable(f"the manager at {client.url} has sent no list of files")
-    for page in pages:
-        files += page.files
-    return pages[0], pages[-1]
+    files = tuple(file for page in pages for file in page.files)
+    return replace(pages[0], files=files, total=pages[-1].total)
 
 
 def _shown(name: str) -> str:

@@ -85,13 +85,7 @@ class TaskFiles:
         """
         flags = dict.fromkeys(("noOverwriteDirNonDir", "inPlace"), "1")
         query = {"path": directory, "copyUIDGID": str(int(not same_owner)), **flags}
-        answer = await self._client.send("PUT", self._archive, body=archive, query=query)
-        # COMPAT(peer 0.7): With `inPlace`, its agent never takes the archive's owners.
-        if same_owner and b"SameOwner" not in answer:
-            raise FailedPrecondition(
-                "the files were copied, but their node runs an older release, which has not"
-                " restored their owners: upgrade it and copy them again, or use chown"
-            )
+        await self._client.send("PUT", self._archive, body=archive, query=query)
 
     async def resolve(self, written: str) -> Destination:
         """Follow all symlinks of a path, whose parent must exist."""

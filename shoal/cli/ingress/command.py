@@ -21,10 +21,9 @@ from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.model.api.routes.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import Unavailable
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.recording import (
-    RECORDING_RELEASE,
     Recording,
     check_not_combined,
     unused_flags,
@@ -107,11 +106,6 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     hint = RUN_AGAIN if address else cluster.follower.hint
     with on_interrupt(hint), reminding("Still waiting for Traefik to start"):
         status = await switch_on(cluster, spec)
-    # COMPAT(peer 0.7): Its managers ignore the setting.
-    if given.get("record_requests") and not status.spec.record_requests:
-        raise FailedPrecondition(
-            f"--record-requests needs Shoal {RECORDING_RELEASE} on all managers: upgrade them"
-        )
     if address:
         await write_rest(
             lambda: floating_ip.set_floating_ip(client, address),

@@ -58,8 +58,8 @@ def _last_release(config: HostConfig) -> Release | None:
 def _check_running_daemons(config: HostConfig, *, skips_versions: bool) -> None:
     """Refuse an upgrade to this version while the cluster runs one that is too old.
 
-    A node that does not tell its version may run the previous one, so it stops only a host that
-    skips that version.
+    A node that does not tell its version may only be starting, so it stops only a host that
+    skips a version.
     """
     from shoal.common.cluster import running_versions  # slow to import, and rarely needed
 

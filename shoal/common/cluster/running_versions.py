@@ -85,7 +85,6 @@ def _ask(identity: Identity, node: str, address: str, port: int) -> str | None:
             response = blocking_client.get(connection, VERSION.path())
     except OSError:
         return None
-    # COMPAT(peer 0.7): Its agent tells only managers.
     return _version_in(response.body) if response.status == HTTPStatus.OK else ""
 
 

@@ -48,7 +48,7 @@ class HostProblem(SwarmJSON, frozen=True, kw_only=True):
     """
 
     id: str
-    # COMPAT(peer 0.7): Its clients cannot decode a new kind.
+    # COMPAT(peer 0.8): Its clients cannot decode a new kind.
     kind: ProblemKind
     severity: Severity
     title: str

@@ -23,6 +23,6 @@ class MissingAnswer(NamedTuple):
 
 def missing_answer(notice: str) -> MissingAnswer | None:
     """Read a notice of a manager; None if it says something else."""
-    # COMPAT(peer 0.7): Its managers send this sentence and its clients read it: keep it.
+    # COMPAT(peer 0.8): Its managers send this sentence and its clients read it: keep it.
     found = _SENTENCE.fullmatch(notice)
     return MissingAnswer(*found.groups()) if found else None

@@ -76,4 +76,4 @@ class ChangedSchedule(FullJSON, frozen=True, kw_only=True):
     status: BackupStatus
     risk: str = ""
     notes: tuple[str, ...] = ()
-    losses: tuple[str, ...] | None = None  # COMPAT(peer 0.7): None from a manager of 0.7.
+    losses: tuple[str, ...] = ()

@@ -174,7 +174,5 @@ class RecreationStatus(FullJSON, frozen=True, kw_only=True):
     awaited_data: tuple[str, ...] = ()
     to_replicate: tuple[str, ...] = ()
     services: tuple[RecreatedService, ...] = ()
-    # COMPAT(peer 0.7): Without this, the CLI of 0.7 ignores the verdicts in `services`.
-    is_judged: bool = True
     obstacles: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()

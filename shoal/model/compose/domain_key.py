@@ -1,6 +1,6 @@
 """The Compose key `x-shoal-domain`, which a loaded document has as `x-shoal-host`. Pure.
 
-COMPAT(peer 0.7): Clients of 0.7 send `x-shoal-host`, and its managers look for that key in the
+COMPAT(peer 0.8): Its command sends `x-shoal-host`, and its managers look for that key in the
 documents that they get.
 COMPAT(stored 0.7): Stored files may have `x-shoal-host`. Each file is converted before files
 are merged, so either spelling overrides the other. A user's files must not have it:

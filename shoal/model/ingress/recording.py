@@ -9,7 +9,6 @@ from shoal.model.formats.numbers import parse_bool
 Recording = Literal["slow", "all", "none"]
 """`slow` records the requests that get a 5xx or take over `SLOW_SECONDS`."""
 SLOW_SECONDS = 1
-RECORDING_RELEASE = "0.8"
 ACCESS_LOG = "--accesslog"
 _EXPORT = f"{ACCESS_LOG}.otlp"
 

@@ -35,7 +35,7 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
         dump: the shell command of the format `CUSTOM`.
         load: a shell command that replaces the format's own.
         path: where the volume that the dump stands for is mounted, if a label says so.
-        silent_seconds: how long a dump may write nothing, if it `has_timeout`.
+        silent_seconds: how long a dump may write nothing; 0 for no limit.
         has_timeout: a label has set that limit.
     """
 
@@ -45,12 +45,12 @@ class DumpSettings(FullJSON, frozen=True, kw_only=True):
     load: str = ""
     path: str = ""
     silent_seconds: float = 0.0
-    # COMPAT(peer 0.7): An agent of 0.7 applies `silent_seconds` unless this is false.
+    # COMPAT(peer 0.8): Its agents ignore `silent_seconds` without this.
     has_timeout: bool = False
 
     @property
     def timeout(self) -> float | None:
-        return self.silent_seconds if self.has_timeout else None
+        return self.silent_seconds or None
 
     @classmethod
     def of(cls, labels: Mapping[str, str]) -> Self:

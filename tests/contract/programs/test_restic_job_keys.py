@@ -71,7 +71,6 @@ async def test_password_of_a_job_opens_neither_another_job_nor_the_storage(folde
 
 @pytest.mark.slow
 async def test_key_that_an_earlier_release_stored_for_nodes_stays(folder, tmp_path):
-    """A leader of 0.7 uses it again after a failover."""
     (tmp_path / "password").write_text("of nodes")
     add = ("key", "add", "--user=shoal-node", f"--new-password-file={tmp_path}/password")
     await asyncio.to_thread(plain_restic, str(folder), *add)

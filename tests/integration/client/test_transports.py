@@ -153,14 +153,14 @@ async def test_ssh_errors_explain_remote_host_problem(sshd: str, tmp_path: Path)
     ("path", "answer", "sentence"),
     [
         ("/version", {"Platform": {"Name": "Docker Engine"}}, "is Docker Engine, not Shoal"),
-        ("/version", {"Platform": {"Name": "Shoal 0.0.1"}}, "Shoal 0.0.1.*to 0.7 first"),
+        ("/version", {"Platform": {"Name": "Shoal 0.0.1"}}, "Shoal 0.0.1.*to 0.8 first"),
         (
             "/shoal/versions",
             {"Release": "9.0", "Versions": ["v8"]},
             "upgrade Shoal on this machine to 9.0",
         ),
         ("/shoal/versions", {"Release": "9.0", "Versions": ["v1"]}, "this machine to 9.0"),
-        ("/shoal/versions", {"Release": "0.6.0", "Versions": ["v1"]}, "to 0.7 first, or stop"),
+        ("/shoal/versions", {"Release": "0.7.0", "Versions": ["v1"]}, "to 0.8 first, or stop"),
     ],
 )
 async def test_version_mismatch_error_includes_install_hint(

@@ -68,7 +68,6 @@ async def test_proxied_ipv6_client_looks_private_only_if_it_is_on_loopback(
 async def test_open_connections_outlast_a_change_of_the_rules_on_either_node(
     networks: Networks,
 ) -> None:
-    """A node of 0.7 has neither the mark nor its translation."""
     one = await networks["a"].attach("one", ON_GWBRIDGE)
     await publish(networks, ingress(8080, one))
     async with serving(one.netns_path, "one"):

@@ -73,7 +73,7 @@ class Profile(msgspec.Struct, frozen=True, rename="camel"):
 
 def default_profile() -> Profile:
     """Return the default profile, which is part of this package."""
-    # COMPAT(peer 0.7): Its agent reads this path, also after pip or git has replaced its files.
+    # COMPAT(peer 0.8): Its agent reads this path, also after pip or git has replaced its files.
     text = Path(__file__).parent.with_name("seccomp.json").read_bytes()
     return msgspec.json.decode(text, type=Profile)
 

@@ -127,8 +127,6 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
     known: tuple[str, ...] = ()
     sent: tuple[SentFiles, ...] = ()
     untracked: tuple[str, ...] = ()
-    # COMPAT(peer 0.7): Always set, because a client of 0.7 otherwise leaves out edits.
-    takes_edits: bool = False
     why_unlisted: str = ""
     has_pending_edits: bool = False
 

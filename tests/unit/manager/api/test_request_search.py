@@ -8,9 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from manager.api.observability import host_query
 from manager.ingress.traefik_service import proxy_service
-from manager.operations.ingress import recording
 from shoal.cli.ingress import command
 from shoal.common.engine_http import callers
 from shoal.common.engine_http.timestamps import format_nanoseconds, to_nanoseconds
@@ -51,9 +49,7 @@ def recorded(call) -> LogPage:
 
 
 @pytest.fixture
-async def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator:
-    monkeypatch.setattr(host_query, "runs_before", lambda node, _: False)
-    monkeypatch.setattr(recording, "runs_before", lambda node, _: False)
+async def cluster(tmp_path: Path) -> AsyncIterator:
     answers = {
         shoal_routes.HOST_REQUEST_SEARCH: recorded,
         shoal_routes.HOST_CHARTS: lambda _: [None, Usage(requests=1)],
@@ -107,13 +103,11 @@ async def test_reader_gets_the_requests_of_services_that_they_may_deploy(
     assert ["shop_root" in text for text in page["Warnings"]] == [True] * (role != "admin")
 
 
-async def test_empty_list_says_why_nothing_is_recorded(cluster, monkeypatch) -> None:
+async def test_empty_list_says_why_nothing_is_recorded(cluster) -> None:
     await cluster.client.ask("POST", INGRESS, {"RecordRequests": "none"})
-    monkeypatch.setattr(host_query, "runs_before", lambda node, _: True)
     _, page = await search(cluster)
-    setting, node = page["Warnings"]
+    (setting,) = page["Warnings"]
     assert "--record-requests slow" in setting
-    assert "records them only from Shoal 0.8" in node
 
 
 async def test_newest_of_the_setting_and_traefiks_flag_counts(cluster) -> None:
@@ -135,13 +129,9 @@ async def test_newest_of_the_setting_and_traefiks_flag_counts(cluster) -> None:
     [
         ({"TraefikArguments": ["--accesslog.format=json"]}, "--record-requests all"),
         ({"TraefikArguments": ["--accesslog"], "RecordRequests": "none"}, "be combined"),
-        ({"RecordRequests": "all"}, "upgrade w1 first"),
     ],
 )
-async def test_setting_that_would_be_ignored_is_refused(
-    cluster, monkeypatch, body, reason
-) -> None:
-    monkeypatch.setattr(recording, "runs_before", lambda node, _: node.name == "w1")
+async def test_setting_that_would_be_ignored_is_refused(cluster, body, reason) -> None:
     _, error = await cluster.client.ask("POST", INGRESS, body)
     assert reason in error["message"]
 

@@ -1,14 +1,12 @@
 """A retention changes only on request, and one that deletes more backups needs consent."""
 
 import argparse
-import dataclasses
 from datetime import timedelta
 from unittest.mock import AsyncMock, patch
 
 import pytest
 from msgspec.structs import replace
 
-from manager.api.backups import consent
 from manager.api.backups.cluster import BackupHandlers
 from manager.backup.cluster.status import backup_status
 from manager.backup.definitions.status import record_of
@@ -43,7 +41,6 @@ class Site:
 
     def __init__(self, apps) -> None:
         self.apps, self.memory = apps, apps.memory
-        self.is_old = False
         cluster, volumes = BackupHandlers(apps.manager.backend), apps.handlers
         routes = {
             api.BACKUP_STATUS: cluster.status,
@@ -57,9 +54,7 @@ class Site:
         self._handlers = {(r.method, r.path()): handler for r, handler in routes.items()}
 
     async def call(self, method, path, _type=None, body=None):
-        answer = await self.apps.call(self._handlers[method, path], body, "")
-        is_plan = isinstance(body, ScheduleChange) and body.dry_run
-        return replace(answer, losses=None) if self.is_old and is_plan else answer
+        return await self.apps.call(self._handlers[method, path], body, "")
 
     send = call
 
@@ -143,7 +138,7 @@ async def test_manager_refuses_a_request_that_confirms_nothing(apps) -> None:
         (api.VOLUME_BACKUPS_SELECT, VolumeChange(retention=short), LOSS),
         (api.BACKUP_SCHEDULE_CHANGE, ScheduleChange(retention=short), "monthly=30"),
         (api.BACKUP_SCHEDULE_CHANGE, ScheduleChange(keep=1), "newest 1 of 3 cluster backups"),
-        (api.BACKUP_SCHEDULE, whole, r"was --keep 3.*--yes \(upgrade"),
+        (api.BACKUP_SCHEDULE, whole, r"was --keep 3.*--yes, or DeleteBackups"),
     ):
         with pytest.raises(FailedPrecondition, match=loss):
             await site.request(route, body)
@@ -155,13 +150,12 @@ async def test_manager_refuses_a_request_that_confirms_nothing(apps) -> None:
     assert site.old_backups == 11
 
 
-@pytest.mark.parametrize("is_old", [False, True])
 @pytest.mark.parametrize("words", ["", "@yearly", "--to=/backups"])
-def test_command_needs_yes_or_an_answer_and_else_changes_nothing(words, is_old) -> None:
+def test_command_needs_yes_or_an_answer_and_else_changes_nothing(words) -> None:
     @simulated
     async def run(apps) -> None:
         site = await with_history(apps)
-        site.is_old, before = is_old, site.stored
+        before = site.stored
         with pytest.raises(FailedPrecondition, match=r"nothing was changed.* add --yes$"):
             await site.schedule(f"{words} --retention monthly=12")
         with pytest.raises(FailedPrecondition, match="cancelled"):
@@ -234,19 +228,6 @@ async def test_destination_that_cannot_be_read_is_not_taken_for_empty(apps) -> N
     with pytest.raises(FailedPrecondition, match=r"/other cannot be checked.*no answer"):
         await site.schedule("--to=/other")
     await site.schedule("@yearly --keep=9")
-
-
-@simulated
-async def test_follower_asks_for_consent_itself_if_the_leader_may_be_older(apps) -> None:
-    site = await with_history(apps)
-    with (
-        patch.object(consent, "managers_before", lambda *_: ["m2"]),
-        patch("manager.api.backups.cluster.relay_to_leader", side_effect=AssertionError),
-    ):
-        apps.manager.backend = dataclasses.replace(apps.manager.backend, leader=lambda: "other")
-        with pytest.raises(FailedPrecondition, match="beyond the newest 1"):
-            await Site(apps).request(api.BACKUP_SCHEDULE_CHANGE, ScheduleChange(keep=1))
-    assert site.stored.cluster.spec.keep == 3
 
 
 @simulated

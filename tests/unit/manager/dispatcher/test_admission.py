@@ -18,8 +18,9 @@ from shoal.common.host.config import HostConfig
 from shoal.model.assignment import Stamp
 from shoal.model.errors import AlreadyExists, Unavailable
 from shoal.model.node_identity import Machine, NodeHolder
-from shoal.model.nodes.release import needs_upgrade
+from shoal.model.nodes.release import RELEASE_ENTRY, needs_upgrade
 from shoal.model.objects import EngineDescription, Node, NodeDescription, NodeReport
+from shoal.model.releases import OLDEST_VERSION
 from shoal.model.shutdowns import MachineReport, NodeShutdown
 from shoal.model.states import NodeState
 from shoal.model.stored_causes import Why
@@ -310,7 +311,7 @@ def described_by(*entries: tuple[str, str]) -> NodeReport:
 
 @pytest.mark.looptime
 @pytest.mark.parametrize(
-    "entries", [(), (("shoal.capabilities", "INGRESS VOLUME_OPTIONS"),)], ids=["0.3", "0.6"]
+    "entries", [(), (("shoal.capabilities", "INGRESS MOVE_PASSES"),)], ids=["0.3", "0.7"]
 )
 async def test_agent_that_is_too_old_gets_no_session_until_its_upgrade(entries) -> None:
     never = Stamp(incarnation=0, epoch=0, revision=0)
@@ -322,7 +323,7 @@ async def test_agent_that_is_too_old_gets_no_session_until_its_upgrade(entries) 
         await until(lambda: needs_upgrade(made.memory.node("w1").description))
         assert not made.memory.node("w1").is_connected
 
-        of_last_release = described_by(("shoal.capabilities", "INGRESS MOVE_PASSES"))
+        of_last_release = described_by((RELEASE_ENTRY, OLDEST_VERSION))
         await manager.sessions.register("w1", of_last_release, never)
         await until(lambda: made.memory.node("w1").is_connected)
         assert not needs_upgrade(made.memory.node("w1").description)

@@ -1,6 +1,5 @@
 """Commands keep a domain from bypassing its service's protection, or refuse to add it."""
 
-import asyncio
 from typing import Any
 
 import pytest
@@ -9,17 +8,11 @@ from msgspec.structs import replace
 from manager.apps.services.service_specs import with_force_update
 from manager.monitoring.problems.ingress import unprotected_domains
 from manager.operations.services import ServiceUpdate
-from manager.store import keys
-from manager.store.codec import encode
-from manager.store.kv import Put
-from shoal.common.this_release import OWN_RELEASE
 from shoal.model.changes import Update
 from shoal.model.compose.domain_key import with_flag_domain
 from shoal.model.errors import ClusterError
 from shoal.model.git.review_document import review_document
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.nodes.release import RELEASE_ENTRY
-from shoal.model.objects import NodeReport
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 from tests.unit.manager.apps.networks.test_domains import change, refusal
@@ -44,22 +37,8 @@ def asks_for_password(visitors: Visitors, url: str) -> bool:
     return any("basicAuth" in defined[name] for name in visitors.router(url)["middlewares"])
 
 
-async def report_release(shop: AppCluster, *, is_current: bool) -> None:
-    """Let all nodes report this release, or the last one."""
-    release = OWN_RELEASE if is_current else (RELEASE_ENTRY, "0.7.0")
-    for node in list(shop.memory.nodes()):
-        plugins = dict((*node.description.engine.plugins, release)).items()
-        engine = replace(node.description.engine, plugins=tuple(plugins))
-        report = NodeReport(description=replace(node.description, engine=engine), addr="")
-        await shop.manager.kv.txn(
-            (), (Put(keys.describe_key(node.id).encode(), encode(report)),)
-        )
-    await asyncio.sleep(1)
-
-
-async def store_as_last_release(visitors: Visitors, http: dict[str, str]) -> None:
+async def store_unprotected(visitors: Visitors, http: dict[str, str]) -> None:
     """Give `web` the labels and the domain new.test, as 0.7 has stored them."""
-    await report_release(visitors.shop, is_current=True)
     assert await visitors.deploy({"web": web({}, "new.test")})
     service = visitors.shop.service("web")
     labels = service.spec.labels | web(http)["deploy"]["labels"]
@@ -77,7 +56,6 @@ async def update(shop: AppCluster, spec: Any) -> None:
 
 @visited
 async def test_every_way_to_add_a_domain_keeps_the_protected_path(visitors: Visitors) -> None:
-    await report_release(visitors.shop, is_current=True)
     assert await visitors.deploy({"web": web(ADMIN, "file.test")})
     assert (await change(visitors.shop, "added.test")).succeeded
     assert asks_for_password(visitors, "file.test/admin")
@@ -90,7 +68,6 @@ async def test_every_way_to_add_a_domain_keeps_the_protected_path(visitors: Visi
 
 @visited
 async def test_domain_follows_protection_that_is_added_or_removed(visitors: Visitors) -> None:
-    await report_release(visitors.shop, is_current=True)
     assert await visitors.deploy({"web": web({"routers.a.rule": SITE})})
     await change(visitors.shop, "new.test")
     assert await visitors.deploy({"web": web(PROTECTED)})
@@ -108,7 +85,6 @@ def test_router_behind_a_front_proxy_protects_although_it_redirects(middlewares)
     }
 
     async def run(visitors: Visitors) -> None:
-        await report_release(visitors.shop, is_current=True)
         assert await visitors.deploy({"web": web(labels, "new.test")})
         assert asks_for_password(visitors, "new.test")
 
@@ -117,7 +93,6 @@ def test_router_behind_a_front_proxy_protects_although_it_redirects(middlewares)
 
 @visited
 async def test_unclear_domain_is_refused_and_the_named_way_works(visitors: Visitors) -> None:
-    await report_release(visitors.shop, is_current=True)
     assert await visitors.deploy({"web": web(DIFFERENT)})
     said = await refusal(visitors.shop, "new.test")
     assert f"its routers protect {SITE} and Host(`status.test`) differently" in said
@@ -130,7 +105,6 @@ async def test_unclear_domain_is_refused_and_the_named_way_works(visitors: Visit
 
 @visited
 async def test_labels_that_make_a_domain_unclear_are_refused(visitors: Visitors) -> None:
-    await report_release(visitors.shop, is_current=True)
     assert await visitors.deploy({"web": web(PROTECTED, "new.test")})
     with pytest.raises(ClusterError, match=r"unclear which protection domain new\.test needs"):
         await visitors.deploy({"web": web(DIFFERENT, "new.test")})
@@ -195,21 +169,8 @@ def test_router_of_another_app_does_not_change_a_domain() -> None:
 
 
 @visited
-async def test_protected_domain_waits_for_all_managers(visitors: Visitors) -> None:
-    await report_release(visitors.shop, is_current=False)
-    assert await visitors.deploy({"web": web(PROTECTED), "blog": web({}, "blog.test")})
-    said = await refusal(visitors.shop, "new.test", service="web")
-    assert "until all managers run Shoal 0.8: upgrade m1" in said
-    await report_release(visitors.shop, is_current=True)
-    assert (await change(visitors.shop, "new.test", service="web")).succeeded
-    await report_release(visitors.shop, is_current=False)
-    [problem] = unprotected_domains(visitors.shop.memory)
-    assert problem.actions[0].command == "shoal cluster upgrade"
-
-
-@visited
 async def test_stored_open_domain_is_a_problem_until_a_restart(visitors: Visitors) -> None:
-    await store_as_last_release(visitors, PROTECTED)
+    await store_unprotected(visitors, PROTECTED)
     shop = visitors.shop
     spec = shop.service("web").spec
     await update(
@@ -229,7 +190,7 @@ async def test_stored_open_domain_is_a_problem_until_a_restart(visitors: Visitor
 
 @visited
 async def test_stored_unclear_domain_is_served_until_labels_decide(visitors: Visitors) -> None:
-    await store_as_last_release(visitors, DIFFERENT)
+    await store_unprotected(visitors, DIFFERENT)
     await update(visitors.shop, with_force_update(visitors.shop.service("web").spec, 1))
     assert not asks_for_password(visitors, "new.test")
     [problem] = unprotected_domains(visitors.shop.memory)
@@ -244,7 +205,6 @@ async def test_stored_unclear_domain_is_served_until_labels_decide(visitors: Vis
 async def test_domain_stays_protected_while_it_waits_for_its_next_service(
     visitors: Visitors,
 ) -> None:
-    await report_release(visitors.shop, is_current=True)
     assert await visitors.deploy({"web": web(PROTECTED, "new.test")})
     redefined = web({"middlewares.login.compress": "true"}, image="two")
     moving = {"web": redefined, "proxy": web({}, "new.test", image="slow")}
@@ -256,7 +216,6 @@ async def test_domain_stays_protected_while_it_waits_for_its_next_service(
 
 @visited
 async def test_review_app_has_the_protection_of_its_project(visitors: Visitors) -> None:
-    await report_release(visitors.shop, is_current=True)
     document = review_document(project(web=web(ADMIN, "new.test")), APP, "r.test")
     service = document["services"]["web"]
     labels = service["deploy"]["labels"].items()

@@ -277,8 +277,3 @@ async def test_lease_follows_the_number_of_voters_within_one_epoch(
         await until(lambda: not acting, seconds=20, pause=0.01)
         assert server.state.range(LEADER_KEY).count == 1, "it stops before its lease ends"
         assert one.patience.losses == [False]
-
-
-def test_leader_key_has_the_flags_that_a_manager_of_0_7_reads() -> None:
-    value = json.decode(json.encode(Candidate("m1", "m1:2377")))
-    assert (value["runs_rollouts"], value["runs_shutdowns"]) == (True, True)

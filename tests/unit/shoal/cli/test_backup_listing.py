@@ -4,7 +4,6 @@ import argparse
 from contextlib import asynccontextmanager
 
 import msgspec
-import pytest
 
 from shoal.cli.cp import backup_listing
 from shoal.model.api.backup_files import BackupFile, BackupListing
@@ -16,30 +15,22 @@ NAMES = (" a", "b ", "c d")
 class Manager:
     """Sends one entry on each page."""
 
-    def __init__(self, pages_per_response: int) -> None:
-        self._pages = pages_per_response
-        self.requests = 0
-
     @asynccontextmanager
     async def stream(self, method, route, query):
         async def chunks():
-            for place in range(int(query.get("offset", 0)), len(NAMES))[: self._pages]:
+            for place in range(len(NAMES)):
                 files = (BackupFile(name=NAMES[place], kind="file"),)
                 total = min(place + 2, len(NAMES))
                 page = BackupListing(origin=SAVED, path="/", files=files, total=total)
                 yield msgspec.json.encode(page) + b"\n"
 
-        self.requests += 1
         yield chunks()
 
 
-@pytest.mark.parametrize(("pages_per_response", "requests"), [(3, 1), (1, 3)])
-async def test_all_names_are_listed_with_their_spaces(pages_per_response, requests, capsys):
-    manager = Manager(pages_per_response)
+async def test_all_names_are_listed_with_their_spaces(capsys):
     arguments = argparse.Namespace(
         source=("shop/up", "/"), backup=None, at=None, json=False, app=None
     )
-    await backup_listing._list(manager, arguments)
+    await backup_listing._list(Manager(), arguments)
     header, *rows = capsys.readouterr().out.splitlines()
     assert [row[header.index("NAME") :] for row in rows] == ["' a'", "'b '", "c d"]
-    assert manager.requests == requests

@@ -6,7 +6,7 @@ import asyncio
 import pytest
 
 from shoal.cli.backup import command, volume_schedule
-from shoal.model.api.schedule_changes import VolumeChange
+from shoal.model.api.schedule_changes import RetentionChange, VolumeChange
 from shoal.model.api.volume_backups import VolumeBackupStatus, VolumeSelection
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.retention import Retention
@@ -51,11 +51,11 @@ def test_each_flag_changes_only_its_part_of_the_selection() -> None:
     manager = Manager(VolumeSelection(apps=("shop",), retention=Retention(weekly=9)))
     assert select(manager, "@daily", "--to=/b") is None
     for words, apps, retention in (
-        (("--volumes",), (), Retention(weekly=9)),
-        (("--retention", "Daily=1"), ("shop",), Retention(daily=1, weekly=9)),
+        (("--volumes",), (), RetentionChange()),
+        (("--retention", "Daily=1"), ("shop",), RetentionChange(daily=1)),
     ):
         change = select(manager, *words)
-        assert (change.apps, change.retention.applied_to(Retention())) == (apps, retention)
+        assert (change.apps, change.retention) == (apps, retention)
 
 
 @pytest.mark.parametrize(

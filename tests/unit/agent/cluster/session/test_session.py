@@ -202,9 +202,3 @@ async def test_agent_takes_no_assignments_from_a_manager_that_is_too_old(version
     with pytest.raises(Unavailable, match="the manager is too old"):
         await Session(wire, host, Reports(), Description, lambda _: None, 5).run()
     assert not host.begun.is_set()
-
-
-async def test_agent_registers_with_the_flag_that_a_manager_of_0_7_reads() -> None:
-    wire = Wire()
-    await talking(wire, Host(), Reports(), lambda: asyncio.sleep(0))
-    assert wire.sent[0].register.merges_peers

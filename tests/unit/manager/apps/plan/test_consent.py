@@ -146,7 +146,7 @@ async def person(owner: Owner, count: int, _kind: str, consents: bool) -> None:
 async def without_confirmed(owner: Owner, count: int, kind: str, consents: bool) -> None:
     body = {"Replicas": {"web": count}} | ({"Confirmed": [kind]} if consents else {})
     answer = await owner.post("apps/shop/scale", body)
-    assert ("upgrade the client" in answer) == (STOPS[kind] and not consents)
+    assert ("this needs consent" in answer) == (STOPS[kind] and not consents)
 
 
 async def service_route(owner: Owner, count: int, kind: str, consents: bool) -> None:

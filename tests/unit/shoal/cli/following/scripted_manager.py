@@ -44,10 +44,6 @@ class Lines(list):
     """An answer with one JSON object per line."""
 
 
-UNKNOWN_ROUTE = object()
-"""The answer of a manager whose release lacks the route."""
-
-
 class Seen(NamedTuple):
     """A request. `stack` has the file and line of each caller."""
 
@@ -121,9 +117,6 @@ class ScriptedManager:
             return _response(_STALE[route](answer))
         if is_electing:
             return _response({"message": NO_LEADER}, "503 Unavailable\r\nRetry-After: 1")
-        if answer is UNKNOWN_ROUTE:
-            self.carried_out.append(Seen(route, False, "", stack))
-            return _response({"message": "page not found"}, "404 Not Found")
         is_write = method != "GET" and "check" not in parse_qs(url.query)
         request_id = json.loads(body).get("RequestID", "") if body[:1] == b"{" else ""
         self.carried_out.append(Seen(route, is_write, request_id, stack))

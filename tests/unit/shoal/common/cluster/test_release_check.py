@@ -57,33 +57,33 @@ def start(state, port: int, last: str, role=Role.MANAGER, other=Role.MANAGER) ->
     check_release(config, newest=Format())
 
 
-@pytest.mark.parametrize("last", ["0.1.0", "0.6.0", "0.7.0"])
+@pytest.mark.parametrize("last", ["0.1.0", "0.7.0", "0.8.0"])
 @pytest.mark.parametrize(("other", "name"), [(Role.MANAGER, "m2"), (Role.WORKER, "127.0.0.1")])
 def test_manager_is_refused_until_the_old_node_has_stopped(tmp_path, last, other, name) -> None:
-    with agent("0.6.0") as port, pytest.raises(FailedPrecondition) as refusal:
+    with agent("0.7.0") as port, pytest.raises(FailedPrecondition) as refusal:
         start(tmp_path, port, last, other=other)
-    assert str(refusal.value).endswith(f"on {name} (0.6.0): {WAYS_TO_UPGRADE}")
+    assert str(refusal.value).endswith(f"on {name} (0.7.0): {WAYS_TO_UPGRADE}")
     start(tmp_path, port, last, other=other)
 
 
 def test_worker_skips_versions_only_if_its_managers_tell_this_version(tmp_path) -> None:
     with agent("") as port:
-        start(tmp_path, port, "0.7.0", Role.WORKER)
+        start(tmp_path, port, "0.8.0", Role.WORKER)
         with pytest.raises(FailedPrecondition, match=r"m2 \(an older version\)"):
-            start(tmp_path, port, "0.6.0", Role.WORKER)
+            start(tmp_path, port, "0.7.0", Role.WORKER)
     with agent(__version__) as port:
-        start(tmp_path, port, "0.6.0", Role.WORKER)
+        start(tmp_path, port, "0.7.0", Role.WORKER)
 
 
 def test_worker_ignores_other_old_workers(tmp_path) -> None:
-    with agent("0.6.0") as port:
-        start(tmp_path, port, "0.6.0", Role.WORKER, other=Role.WORKER)
+    with agent("0.7.0") as port:
+        start(tmp_path, port, "0.7.0", Role.WORKER, other=Role.WORKER)
         with pytest.raises(FailedPrecondition, match="too far"):
-            start(tmp_path, port, "0.6.0", Role.MANAGER, other=Role.WORKER)
+            start(tmp_path, port, "0.7.0", Role.MANAGER, other=Role.WORKER)
 
 
 def test_later_start_asks_nobody(tmp_path) -> None:
-    with agent("0.6.0") as port:
+    with agent("0.7.0") as port:
         start(tmp_path, port, __version__)
         with pytest.raises(FailedPrecondition, match="too far"):
-            start(tmp_path, port, "0.7.0")
+            start(tmp_path, port, "0.8.0")

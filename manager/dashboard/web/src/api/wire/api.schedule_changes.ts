@@ -4,7 +4,7 @@ export interface ChangedSchedule {
   Status: BackupStatus;
   Risk: string;
   Notes: string[];
-  Losses: string[] | null;
+  Losses: string[];
 }
 
 export interface BackupStatus {

@@ -75,7 +75,7 @@ const planOf = (change: Partial<ScheduleChange>) => changeSchedule({ ...change, 
 
 /** Returns whether a change deletes more backups than before. Fails unless the user agrees to that. */
 function confirmLosses(plan: ChangedSchedule): boolean {
-  const losses = plan.Losses ?? [];
+  const losses = plan.Losses;
   const lines = ["This deletes for good:", ...losses.map((loss) => `- ${loss}`), "Delete them?"];
   if (losses.length && !confirm(asPlainText(lines.join("\n"))))
     throw new Error("Cancelled. Nothing was changed.");
