@@ -1,13 +1,12 @@
 """Measure how long tasks and the API are affected when a host fails.
 
-Hosts fail by a power cut, which may still close their connections, or by an unplugged cable,
-which does not. Each case is repeated on one cluster of three managers and two workers, and the
+Hosts fail by a power cut or by an unplugged cable, and neither closes their connections.
+Each case is repeated on one cluster of three managers and two workers, and the
 host is brought back before the next. A host whose tasks are timed runs all 20 of them.
 `--commit` then does the same with an earlier Shoal.
 
 Each time runs from the start of the `shoal sandbox` command that causes the failure until a
-manager lists the tasks as running. The tasks have no health check. A real host that loses its
-power falls silent, so expect the times of the unplugged cable.
+manager lists the tasks as running. The tasks have no health check.
 """
 
 import subprocess

@@ -150,7 +150,7 @@ def test_only_requests_to_a_lost_host_fail(front: Cluster) -> None:
         for load in hit:
             load.await_answers(50)
         began = time.monotonic()
-        front.sandbox("kill", "w2")
+        front.kill_closing_connections("w2")
         dead = time.monotonic()
         eventually(lambda: front.node_state("m1", "w2"), lambda state: state == "Down")
         down = time.monotonic()

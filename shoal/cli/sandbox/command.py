@@ -64,6 +64,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--stay-off", action="store_true", help="like `poweroff`; `start` boots the host"
     )
     kill = _verb(verbs, "kill", "cut a host's power, or kill one of its daemons")
+    kill.description = (
+        "cut a host's power, or kill one of its daemons; like a dead server, a host without"
+        " power closes none of its connections"
+    )
     kill.add_argument("host")
     kill.add_argument("what", nargs="?", default="", choices=["", *DAEMONS, "daemons"])
     _verb(verbs, "start", "boot a host, or start its daemons").add_argument("host")

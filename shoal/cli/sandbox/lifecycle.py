@@ -1,9 +1,9 @@
 """Implements `shoal sandbox up|down|start|stop|reboot|kill|link`, under the sandbox's lock.
 
-`kill` without a daemon name simulates a power cut: it kills the host's processes, removes its
-namespaces and mounts, and empties its run directory. The state directory stays, so `start` acts
-like a reboot. `down` cuts the power of all hosts and removes everything else. Called by
-`command`.
+`kill` without a daemon name simulates a power cut: it unplugs the host, kills its processes,
+removes its namespaces and mounts, and empties its run directory. The state directory stays, so
+`start` acts like a reboot. `down` cuts the power of all hosts and removes everything else.
+Called by `command`.
 """
 
 import shutil
@@ -161,6 +161,7 @@ class Lifecycle:
             plan = self._registry.get(name)
             host = plan.host(host_name)
             if not what:
+                self._silence(plan, host)
                 self._cut_power(plan, host)
                 return
             running = processes.daemons(host)
@@ -299,6 +300,16 @@ class Lifecycle:
         for pid in left:
             processes.send_signal(pid, signal.SIGKILL)
         processes.wait_until_ended(left, 10)
+
+    def _silence(self, plan: SandboxPlan, host: HostPlan) -> None:
+        """Keep the kernel from closing the connections of the processes that are killed next.
+
+        They are stopped first, so that none can react to the lost link.
+        """
+        for pid in processes.processes_of(host):
+            processes.send_signal(pid, signal.SIGSTOP)
+        if network.cable_is_up(plan, host):
+            network.set_cable(plan, host, "down")
 
     def _cut_power(self, plan: SandboxPlan, host: HostPlan) -> None:
         processes.kill_at_once(processes.processes_of(host))

@@ -2,6 +2,8 @@
 
 import json
 import os
+import signal
+import socket
 import subprocess
 import sys
 import tempfile
@@ -164,6 +166,33 @@ def test_stop_keeps_containers_and_a_power_cut_does_not(sandbox: Sandbox) -> Non
     sandbox.run("start", "m1")
     assert state.read_text() == "kept"
     assert set(sandbox.hosts()["m1"]["pids"]) == {"host", "agent", "manager", "etcd"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_read", [True, False], ids=["FIN", "RST"])
+def test_power_cut_closes_no_connection(sandbox: Sandbox, is_read: bool) -> None:
+    """The kernel resets a dying process's connection if that has unread data."""
+    sandbox.run("up", "--bare", "--managers", "1", "--workers", "0")
+    host = sandbox.hosts()["m1"]
+    machine = f"{host['address'].rpartition('.')[0]}.1"
+    with socket.create_server((machine, 0)) as server:
+        server.settimeout(30)
+        program = (
+            f"import socket, time; own = socket.create_connection({server.getsockname()});"
+            f" own.recv(1, {0 if is_read else socket.MSG_PEEK:d}); own.send(b'y'); time.sleep(90)"
+        )
+        inside = ("nsenter", f"--net=/run/netns/{host['netns']}", sys.executable, "-c", program)
+        with subprocess.Popen(inside) as client, server.accept()[0] as connection:
+            connection.send(b"x")
+            assert connection.recv(1) == b"y"
+            sandbox.run("kill", "m1")
+            assert client.wait(5) == -signal.SIGKILL
+            sandbox.run("kill", "m1")
+            sandbox.run("start", "m1")
+            assert sandbox.reaches("m1", machine)
+            connection.settimeout(1)
+            with pytest.raises(TimeoutError):
+                connection.recv(1)
 
 
 @pytest.mark.slow
