@@ -9,6 +9,7 @@ from agent.cluster.leave_calls import leave_managers
 from agent.cluster.local_manager import check_force_new_cluster, check_restore_in_place
 from agent.cluster.mesh_entry import entered_mesh
 from agent.cluster.node_lifecycle import NodeLifecycle
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster import advertise
 from shoal.common.cluster.join_client import Joined, JoiningHost, MeshRequired, has_mesh, join
@@ -31,6 +32,7 @@ from shoal.model.validate.node import check_availability
 
 JOIN_SECONDS = 20.0
 FIRST_ASSIGNMENTS_SECONDS = 3.0
+_FINISH_SECONDS = 60.0
 ALREADY_IN_CLUSTER = (
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and'
     " join another one."
@@ -60,6 +62,9 @@ class JoinRequest(SwarmJSON, frozen=True, kw_only=True):
 class JoinAndLeave:
     """The commands that change this host's cluster membership. They run one at a time.
 
+    An init, a join and a leave are finished even if their client is gone. Half of one would
+    leave a host that is neither a node nor able to become one.
+
     Args:
         config: the host's configuration, without advertised addresses.
         cluster: this host as a node.
@@ -82,6 +87,9 @@ class JoinAndLeave:
 
     async def init(self, body: bytes) -> tuple[int, bytes]:
         """Create a cluster on this host, or force a new one; return (status, JSON)."""
+        return await uninterrupted(self._init(body), _FINISH_SECONDS)
+
+    async def _init(self, body: bytes) -> tuple[int, bytes]:
         request = decode(body, InitRequest)
         async with self._lock:
             if request.force_new_cluster and self._cluster.identity is not None:
@@ -157,6 +165,16 @@ class JoinAndLeave:
 
     async def join(self, request: JoinRequest) -> None:
         """Join an existing cluster; when joining as a manager, wait until it is ready."""
+        joined, event = await uninterrupted(self._become_node(request), _FINISH_SECONDS)
+        if joined.identity.role is Role.MANAGER:
+            await self._cluster.manager.wait_until_joined(JOIN_SECONDS)
+        await _first_assignments(event)
+        if self._cluster.agent is not None:
+            await self._check_data_path(
+                [m.node_id for m in self._cluster.agent.state().managers]
+            )
+
+    async def _become_node(self, request: JoinRequest) -> tuple[Joined, asyncio.Event]:
         async with self._lock:
             self._check_in_no_cluster()
             if not request.remote_addrs:
@@ -181,13 +199,7 @@ class JoinAndLeave:
             await asyncio.to_thread(self._cluster.identity_store.save, joined.identity)
             event = self._cluster.node.next_assignments
             self._cluster.use_identity(joined.identity, joined.managers)
-        if joined.identity.role is Role.MANAGER:
-            await self._cluster.manager.wait_until_joined(JOIN_SECONDS)
-        await _first_assignments(event)
-        if self._cluster.agent is not None:
-            await self._check_data_path(
-                [m.node_id for m in self._cluster.agent.state().managers]
-            )
+        return joined, event
 
     async def _request_identity(
         self, request: JoinRequest, wanted: advertise.RequestedAddresses
@@ -230,6 +242,9 @@ class JoinAndLeave:
 
     async def leave(self, *, force: bool) -> None:
         """Remove this host's tasks, manager and identity."""
+        await uninterrupted(self._leave(force=force), _FINISH_SECONDS)
+
+    async def _leave(self, *, force: bool) -> None:
         async with self._lock:
             agent, current = self._cluster.agent, self._cluster.identity
             if self._cluster.damage:

@@ -39,6 +39,7 @@ from shoal.model.cluster_backups import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
 from shoal.model.errors import (
     ClusterError,
+    ErrorCode,
     FailedPrecondition,
     InvalidArgument,
     Unavailable,
@@ -239,7 +240,7 @@ class LocalManager:
                         return
                     await asyncio.sleep(0.1)  # the manager has no way to notify this process
         except TimeoutError as error:
-            raise Unavailable(JOIN_TIMEOUT) from error
+            raise Unavailable(JOIN_TIMEOUT).with_code(ErrorCode.JOIN_CONTINUES) from error
 
     async def _is_ready(self) -> bool:
         try:

@@ -40,6 +40,7 @@ class ErrorCode(StrEnum):
     NEEDS_ADMIN = "NeedsAdmin"
     NEEDS_GRANT = "NeedsGrant"
     FOLLOW_WITH_RANGE = "FollowWithRange"
+    JOIN_CONTINUES = "JoinContinues"
     NODE_SILENT = "NodeSilent"
     UNREACHABLE = "Unreachable"
 

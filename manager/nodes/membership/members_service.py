@@ -81,11 +81,12 @@ class ManagerList:
         await self._change(node, NodeRole.MANAGER, info)
 
     async def update_address(self, node: NodeID, info: ManagerInfo) -> None:
-        """Change a manager's addresses; do nothing if the node is not in the list."""
+        """Store the addresses of a voter, unless it is being demoted.
+
+        Its entry is missing if the call that gave it its vote was interrupted.
+        """
         found = self._memory.node(node)
-        if found is None or found.manager is None:
-            return
-        if found.spec.role == NodeRole.MANAGER.value:
+        if found is not None and found.spec.role == NodeRole.MANAGER.value:
             await self.add(node, info)
 
     async def remove(self, node: NodeID, *, is_leaving: bool = False) -> None:

@@ -1,11 +1,13 @@
 """Create a cluster with a mesh, and join hosts to it, through the hosts' APIs.
 
-Every function can be called again after an interruption. A call that fails or is cancelled
-undoes its changes. Used by `shoal cluster create`, `shoal node add` and `shoal sandbox up`.
+Every function can be called again after an interruption. A call that fails or is cancelled takes
+its host out of the mesh again, unless that host has become a node. No node is ever taken out: the
+quorum may need its vote, and the repeated command finishes its join.
+Used by `shoal cluster create`, `shoal node add` and `shoal sandbox up`.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
@@ -16,7 +18,13 @@ from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.cluster.nodes import set_role
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.api.routes import docker_routes, shoal_routes
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    ErrorCode,
+    FailedPrecondition,
+    NotFound,
+    Unavailable,
+)
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshPeer, MeshTopology
 from shoal.model.mesh_addresses import choose_subnet, first_address
@@ -30,7 +38,6 @@ _UNDO_SECONDS = 30
 
 _RESTORE_SECONDS = 900
 
-_Undo = Callable[[], Awaitable[None]]
 Found = Callable[[Client, str], Awaitable[None]]
 """Makes a host with this mesh address the first manager."""
 
@@ -76,10 +83,9 @@ async def create_cluster(
         subnet=subnet,
         peers=(replace(candidate.as_peer(address), is_manager=True),),
     )
-    undo: dict[str, _Undo] = {f"on {candidate.name}": partial(_reset_host, client, address)}
     seconds = _RESTORE_SECONDS if restore else _STEP_SECONDS
     async with (
-        _undo_on_failure(undo),
+        _undo_on_failure(candidate, client),
         _time_limit(f"{candidate.name} did not create the cluster", seconds),
     ):
         await _apply(client, MeshMembership(address=address, topology=topology), 0)
@@ -102,7 +108,8 @@ async def join_cluster(
 ) -> SwarmState:
     """Add the host to the mesh, and join it to the cluster as a `manager` or `worker`.
 
-    A failure removes the host's key, so the next attempt starts with `prepare_host`.
+    A manager may not have its vote yet when this returns. A failure may remove the host's key,
+    so the next attempt starts with `prepare_host`.
     """
     async with _time_limit(f"{candidate.name} or the manager did not respond", _STEP_SECONDS):
         node = await swarm_state(client)
@@ -116,21 +123,19 @@ async def join_cluster(
             candidate = await prepare_host(client, candidate.options)
         tokens = (await manager.get(docker_routes.SWARM_INSPECT.path(), _Swarm)).join_tokens
         token = {"manager": tokens.manager, "worker": tokens.worker}[role]
-    undo: dict[str, _Undo] = {"in the cluster": partial(_remove_member, manager, candidate)}
     async with (
-        _undo_on_failure(undo),
+        _undo_on_failure(candidate, client, manager),
         _time_limit(f"{candidate.name} did not join the cluster", _STEP_SECONDS),
     ):
         path = shoal_routes.MESH_MEMBER_ADD.path()
         membership = await manager.call("POST", path, MeshMembership, body=candidate)
-        undo[f"on {candidate.name}"] = partial(_reset_host, client, membership.address)
         mesh = await _apply(client, membership, handshake_seconds)
         request = {
             "AdvertiseAddr": membership.address,
             "RemoteAddrs": [_nearest_manager(await swarm_state(manager), mesh)],
             "JoinToken": token,
         }
-        await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
+        await _join(client, request)
         return await swarm_state(client)
 
 
@@ -146,7 +151,15 @@ async def join_without_mesh(manager: Client, client: Client, role: str) -> None:
             "RemoteAddrs": [peer.addr for peer in running or managers],
             "JoinToken": tokens.manager if role == "manager" else tokens.worker,
         }
+        await _join(client, request)
+
+
+async def _join(client: Client, request: Mapping[str, object]) -> None:
+    try:
         await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
+    except Unavailable as error:
+        if error.code != ErrorCode.JOIN_CONTINUES:
+            raise
 
 
 async def _apply(client: Client, membership: MeshMembership, seconds: float) -> HostMesh:
@@ -186,18 +199,8 @@ async def _find_peer(manager: Client, candidate: MeshCandidate) -> MeshPeer | No
     return next((p for p in topology.peers if p.public_key == candidate.public_key), None)
 
 
-async def _reset_host(client: Client, address: str) -> None:
-    """Take the host out of the mesh, and out of the cluster if it joined with this address."""
-    node = await swarm_state(client)
-    with suppress(NotFound):
-        if not node.node_id:
-            await client.send("DELETE", shoal_routes.MESH_HOST_REMOVE.path())
-        elif node.node_addr == address:
-            await client.send("POST", docker_routes.SWARM_LEAVE.path(), query={"force": "1"})
-
-
 async def _remove_member(manager: Client, candidate: MeshCandidate) -> None:
-    """Remove the host's key from the cluster, and its node if the join got that far."""
+    """Remove a key that its host has deleted, and a node whose identity it has never saved."""
     with suppress(NotFound):
         peer = await _find_peer(manager, candidate)
         if peer is None:
@@ -220,21 +223,35 @@ async def _time_limit(failure: str, seconds: float) -> AsyncIterator[None]:
         raise Unavailable(f"{failure} within {seconds:g} s") from error
 
 
+async def _undo(candidate: MeshCandidate, client: Client, manager: Client | None) -> str:
+    """Take a host that is no node out of the mesh. Return what is left, if anything.
+
+    The host itself decides, after any join in progress. The cluster forgets its key only then.
+    """
+    try:
+        async with _time_limit("no response", _UNDO_SECONDS):
+            try:
+                with suppress(NotFound):
+                    await client.send("DELETE", shoal_routes.MESH_HOST_REMOVE.path())
+            except FailedPrecondition:
+                return f"{candidate.name} has become a node, and stays one."
+            if manager is not None:
+                await _remove_member(manager, candidate)
+    except ClusterError as problem:
+        return f"{candidate.name} may still be in the mesh: {problem}."
+    return ""
+
+
 @asynccontextmanager
-async def _undo_on_failure(steps: dict[str, _Undo]) -> AsyncIterator[None]:
-    """Run the steps in reverse order if the block fails. The keys say where each one acts."""
+async def _undo_on_failure(
+    candidate: MeshCandidate, client: Client, manager: Client | None = None
+) -> AsyncIterator[None]:
     try:
         yield
     except BaseException as error:
-        problems = []
-        for place, step in reversed(steps.items()):
-            try:
-                async with _time_limit("no response", _UNDO_SECONDS):
-                    await step()
-            except ClusterError as problem:
-                problems.append(f"The changes {place} could not be undone: {problem}")
-        if problems and isinstance(error, ClusterError):
-            raise Unavailable("\n".join([str(error), *problems])) from error
-        for text in problems:
-            error.add_note(text)
+        if left := await _undo(candidate, client, manager):
+            advice = f"{left} To finish, run this command again."
+            if isinstance(error, ClusterError):
+                raise Unavailable(f"{error}\n{advice}") from error
+            error.add_note(advice)
         raise

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, aclosing
 
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.forming import create_cluster, join_cluster, prepare_host
+from shoal.cli.cluster.nodes import wait_for_role
 from shoal.cli.sandbox.plan import HostPlan
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import ClusterError, Unavailable
@@ -60,6 +61,8 @@ async def _form(
                     host.role,
                     handshake_seconds=_HANDSHAKE_SECONDS,
                 )
+                if host.role == "manager":
+                    await wait_for_role(clients[first], node.node_id)
             except ClusterError as error:
                 raise Unavailable(f"{host.name} could not join: {error}") from error
             say(f"{host.name}: joined as {host.role}, mesh address {node.node_addr}")

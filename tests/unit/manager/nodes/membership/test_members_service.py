@@ -41,6 +41,16 @@ async def test_manager_list_change_keeps_desired_role(
     assert changed.spec.role == wanted.value
 
 
+@pytest.mark.parametrize("wanted", NodeRole)
+async def test_voter_whose_promotion_was_interrupted_writes_its_entry(wanted: NodeRole) -> None:
+    node = make_node("changing", role=wanted, manager=None)
+    async with simulated_store() as store:
+        await store.create(node)
+        await manager_list(store).update_address(node.id, INFO)
+        [changed] = store.memory.nodes()
+    assert changed.manager == (INFO if wanted is NodeRole.MANAGER else None)
+
+
 @pytest.mark.parametrize("started", [True, False])
 @pytest.mark.parametrize("wanted", NodeRole)
 def test_the_learner_of_a_demoted_node_is_abandoned(wanted: NodeRole, started: bool) -> None:
