@@ -1,8 +1,8 @@
 """Create a cluster with a mesh, and join hosts to it, through the hosts' APIs.
 
-Every function can be called again after an interruption. A call that fails or is cancelled takes
-its host out of the mesh again, unless that host has become a node. No node is ever taken out: the
-quorum may need its vote, and the repeated command finishes its join.
+Every function can be called again after an interruption. A call that fails or is cancelled
+takes its host out of the mesh again, unless that host has become a node. No node is ever taken
+out: the quorum may need its vote, and the repeated command finishes its join.
 Used by `shoal cluster create`, `shoal node add` and `shoal sandbox up`.
 """
 

@@ -179,7 +179,8 @@ def test_power_cut_closes_no_connection(sandbox: Sandbox, is_read: bool) -> None
         server.settimeout(30)
         program = (
             f"import socket, time; own = socket.create_connection({server.getsockname()});"
-            f" own.recv(1, {0 if is_read else socket.MSG_PEEK:d}); own.send(b'y'); time.sleep(90)"
+            f" own.recv(1, {0 if is_read else socket.MSG_PEEK:d});"
+            " own.send(b'y'); time.sleep(90)"
         )
         inside = ("nsenter", f"--net=/run/netns/{host['netns']}", sys.executable, "-c", program)
         with subprocess.Popen(inside) as client, server.accept()[0] as connection:
