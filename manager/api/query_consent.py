@@ -1,4 +1,9 @@
-"""Consent on the routes that make one change at once, and take it as `?confirmed=KIND`."""
+"""Consent on the routes that make one change at once, and take it as `?confirmed=ID`.
+
+A client shows a forecast or a plan, and sends the IDs of what it has shown. The write finds the
+risks again, so one that has appeared or changed since then stops it. A kind in place of an ID
+accepts all risks of that kind in advance.
+"""
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -7,28 +12,56 @@ from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, re
 from manager.operations.operations import Operations
 from shoal.common.engine_http.call import Call
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.errors import Conflict
+from shoal.model.errors import Conflict, ErrorCode
 
-# COMPAT(peer 0.7): Its command sends no consent to the routes of nodes.
-OF_OLD_CLIENT = " (the `shoal` command of 0.7 cannot do that: upgrade the client)"
+_SHOWN = "shown"
+"""The kind of a plan's effect. It stops only a client that has shown the plan."""
+_CHECK_EFFECTS = "plan"
+
+
+def with_ids(operations: Operations, risks: Iterable[RiskyChange]) -> tuple[RiskyChange, ...]:
+    """Return a forecast's risks with the IDs that `require_query_consent` accepts."""
+    return identified(operations.sealer, "", risks)
 
 
 def require_query_consent(
-    operations: Operations, call: Call, risks: Iterable[RiskyChange], hint: str = ""
+    operations: Operations, call: Call, risks: Iterable[RiskyChange]
 ) -> None:
-    """Raise unless the query accepts each risk that needs consent. `hint` ends the refusal."""
-    found, confirmed = identified(operations.sealer, "", risks), call.texts("confirmed")
-    with naming_parameters("" if confirmed else hint):
-        require_consent(operations.memory, found, confirmed)
+    """Raise unless the query accepts each risk that needs consent."""
+    with naming_parameters():
+        require_consent(operations.memory, with_ids(operations, risks), call.texts("confirmed"))
+
+
+def confirmations(operations: Operations, effects: Iterable[str]) -> tuple[str, ...]:
+    """Return the values of `confirmed` with which a write may have only these effects."""
+    return _CHECK_EFFECTS, *(risk.id for risk in with_ids(operations, _as_risks(effects)))
+
+
+def require_shown(operations: Operations, call: Call, effects: Iterable[str]) -> None:
+    """Raise if the client has shown a plan that lacks one of these effects."""
+    if _CHECK_EFFECTS in call.texts("confirmed"):
+        require_query_consent(operations, call, _as_risks(effects))
+
+
+def _as_risks(effects: Iterable[str]) -> Iterator[RiskyChange]:
+    for effect in effects:
+        message = f"new since the plan was shown: {effect.removesuffix('.')}"
+        yield RiskyChange(kind=_SHOWN, service="", message=message)
 
 
 @contextmanager
-def naming_parameters(hint: str = "") -> Iterator[None]:
+def naming_parameters() -> Iterator[None]:
     """Say in a refusal for lack of consent how these routes take it."""
     try:
         yield
     except UnconfirmedRisks as error:
-        query = "&".join(dict.fromkeys(f"confirmed={risk.kind}" for risk in error.risks))
+        ids = _query(risk.id for risk in error.risks)
+        kinds = _query(risk.kind for risk in error.risks)
         raise Conflict(
-            f"{error}. Nothing was changed; to go on anyway, add {query}{hint}"
-        ) from error
+            f"{error}. Nothing was changed; to go on anyway, add {ids} (or, for all such risks,"
+            f" add {kinds})"
+        ).with_code(ErrorCode.NEEDS_CONSENT) from error
+
+
+def _query(values: Iterable[str]) -> str:
+    return "&".join(f"confirmed={value}" for value in dict.fromkeys(values))

@@ -4,11 +4,17 @@ import asyncio
 from collections.abc import Callable
 
 from aiohttp import web
+from msgspec import structs
 
 from manager.api.backend import Backend
-from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
+from manager.api.query_consent import (
+    confirmations,
+    require_query_consent,
+    require_shown,
+    with_ids,
+)
 from manager.reboots import requests
-from manager.reboots.plan import reboot_plan, reboot_risks
+from manager.reboots.plan import reboot_effects, reboot_plan, reboot_risks
 from manager.reboots.status import reboot_status
 from manager.state.keyed_changes import delete, put
 from manager.store.tables import tables_of
@@ -50,7 +56,9 @@ class RebootHandlers:
         nodes = self._nodes(request)
         today = await asyncio.to_thread(tables_of, self._view.objects())
         plan = await asyncio.to_thread(reboot_plan, today, nodes, leader, now, operations.ids)
-        return call.json(plan)
+        shown = confirmations(operations, reboot_effects(today, nodes))
+        risks = with_ids(operations, plan.risks)
+        return call.json(structs.replace(plan, risks=risks, confirmations=shown))
 
     def _nodes(self, request: RebootRequest) -> list[Node]:
         selection, leader = requests.selection_of(request), self._backend.leader()
@@ -76,8 +84,8 @@ class RebootHandlers:
                 )
             if not nodes:
                 raise FailedPrecondition("no node needs a reboot")
-            risks = reboot_risks(view, nodes)
-            require_query_consent(self._backend.operations, call, risks, OF_OLD_CLIENT)
+            require_shown(self._backend.operations, call, reboot_effects(view, nodes))
+            require_query_consent(self._backend.operations, call, reboot_risks(view, nodes))
             selection = requests.selection_of(request)
             return (put(view, requests.new_queue(view, selection, nodes, uid, now)),)
 

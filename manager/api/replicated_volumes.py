@@ -14,6 +14,7 @@ from manager.access.app_views import visible_volumes
 from manager.agents.node_requests import ask_node
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
+from manager.api.query_consent import confirmations, require_shown
 from manager.operations.wait_until import wait_until
 from manager.orchestration.scheduler.replicated_volumes import exists, replicated
 from manager.orchestration.scheduler.volume_advice import is_lost
@@ -103,8 +104,17 @@ class ReplicatedVolumeHandlers:
     async def promote(self, call: Call) -> web.StreamResponse:
         request = await call.body(PromoteRequest)
         request = replace(request, volumes=checked_names(request.volumes))
-        plan = partial(roles.plan_promotion, self._memory, request)
-        return call.json(await _store(self._backend, plan, only_check=call.flag("check")))
+        operations = self._backend.operations
+
+        def plan() -> RequestPlan:
+            made = roles.plan_promotion(self._memory, request)
+            require_shown(operations, call, made.effects)
+            return made
+
+        change = await _store(self._backend, plan, only_check=call.flag("check"))
+        return call.json(
+            replace(change, confirmations=confirmations(operations, change.effects))
+        )
 
     @handles(shoal_routes.REPLICATED_VOLUME_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:

@@ -5,7 +5,7 @@ demoted manager from the Raft members; a promoted node joins them by itself. The
 whether a node is ready or down.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import msgspec
 
@@ -37,8 +37,14 @@ class Nodes:
         self._memory = memory
         self._clock = clock
 
-    async def update(self, name_or_id: str, spec: NodeSpec, version: int) -> None:
-        """Replace the spec: labels, availability, role."""
+    async def update(
+        self,
+        name_or_id: str,
+        spec: NodeSpec,
+        version: int,
+        check: Callable[[Node], None] = lambda _: None,
+    ) -> None:
+        """Replace the spec: labels, availability, role. `check` can refuse it in the write."""
         check_node(spec)
         # the node's report may still be in flight
         if named := set(plugins.labelled(spec.labels)):
@@ -62,6 +68,7 @@ class Nodes:
             if node.spec.role == _MANAGER and spec.role != _MANAGER:
                 check_demotion(self._memory, node)
             _check_plugin_label(node, spec)
+            check(node)
             changed = msgspec.structs.replace(node, spec=spec, updated_at=self._clock.now())
             if is_returning(changed) and not is_returning(node):  # demoted before it rejoined
                 changed = msgspec.structs.replace(changed, role=NodeRole.WORKER)
@@ -69,27 +76,33 @@ class Nodes:
 
         await self._writer.write(decide)
 
-    async def remove(self, name_or_id: str, *, force: bool) -> None:
-        """Remove a node; its tasks become ORPHANED.
+    async def remove(
+        self, *names_or_ids: str, force: bool, check: Callable[[], None] = lambda: None
+    ) -> None:
+        """Remove all of these nodes or none; their tasks become ORPHANED.
 
-        If the node is being demoted, wait for that first: users often run `demote` and `rm`
-        back to back.
+        If a node is being demoted, wait for that first: users often run `demote` and `rm`
+        back to back. `check` can refuse the removal in the write.
         """
 
         def decide() -> tuple[Group, None]:
-            node = find_node(self._memory, name_or_id)
-            _check_removal(node, force=force or is_overdue(self._memory, node))
-            tasks = self._memory.tasks_of_node(node.id)
-            orphans: list[Change] = [
-                Update(self._orphaned(task)) if task.attached is None else Delete(task)
-                for task in tasks
-                if not task.ended
-            ]
-            return Group((*orphans, Delete(node)), f"node {node.hostname} removed"), None
+            check()
+            nodes = [find_node(self._memory, name) for name in names_or_ids]
+            changes = [change for node in nodes for change in self._removal(node, force=force)]
+            names = ", ".join(node.hostname for node in nodes)
+            return Group(tuple(changes), f"node {names} removed"), None
 
-        if force or find_node(self._memory, name_or_id).state is NodeState.DOWN:
-            await self._wait_while(name_or_id, _is_being_demoted, _DEMOTION_SECONDS)
+        for name in names_or_ids:
+            if force or find_node(self._memory, name).state is NodeState.DOWN:
+                await self._wait_while(name, _is_being_demoted, _DEMOTION_SECONDS)
         await self._writer.write(decide)
+
+    def _removal(self, node: Node, *, force: bool) -> Iterator[Change]:
+        _check_removal(node, force=force or is_overdue(self._memory, node))
+        for task in self._memory.tasks_of_node(node.id):
+            if not task.ended:
+                yield Update(self._orphaned(task)) if task.attached is None else Delete(task)
+        yield Delete(node)
 
     async def _wait_while(
         self, name_or_id: str, holds: Callable[[Node], bool], seconds: float

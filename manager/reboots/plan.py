@@ -52,7 +52,7 @@ def reboot_plan(
                 needed=why_needed(today, node.id),
                 stops=tuple(service.spec.name for service in stops),
                 restarts=tuple(service.spec.name for service in restarts),
-                loses_quorum=node.manager is not None and managers - 1 <= managers // 2,
+                loses_quorum=_loses_quorum(today, node),
             )
         )
         warnings += _warnings(later, node)
@@ -66,6 +66,18 @@ def reboot_plan(
         waits_for=waits_for,
         risks=reboot_risks(today, nodes),
     )
+
+
+def _loses_quorum(view: View, node: Node) -> bool:
+    managers = len(managers_in(view))
+    return node.manager is not None and managers - 1 <= managers // 2
+
+
+def reboot_effects(view: View, nodes: Sequence[Node]) -> Iterator[str]:
+    """Yield what the owner agrees to with a plan: the nodes, and any loss of the quorum."""
+    for node in nodes:
+        quorum = ", and the managers have no quorum meanwhile" * _loses_quorum(view, node)
+        yield f"{node.name} reboots{quorum}"
 
 
 def reboot_risks(view: View, nodes: Sequence[Node]) -> tuple[RiskyChange, ...]:

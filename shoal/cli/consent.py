@@ -3,14 +3,14 @@
 import argparse
 import shlex
 import sys
-from collections.abc import Sequence
-from typing import NamedTuple
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import NamedTuple, TypeVar
 
 from shoal.cli.confirmation import add_yes_argument, confirm, controlling_terminal, has_terminal
 from shoal.common.error_text import printable
 from shoal.model.apps.consent import needs_consent
-from shoal.model.apps.risks import RiskKind, RiskyChange
-from shoal.model.errors import FailedPrecondition
+from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
+from shoal.model.errors import ClusterError, ErrorCode, FailedPrecondition
 
 
 class Consent(NamedTuple):
@@ -29,7 +29,9 @@ class Consent(NamedTuple):
 
 NO_CONSENT = Consent()
 Confirmed = Sequence[tuple[str, str]]
-"""The query parameters with which a request accepts kinds of risky changes."""
+"""The query parameters with which a request accepts risky changes, by ID or by kind."""
+UNCHANGED = "nothing was changed"
+T = TypeVar("T")
 
 
 def add_consent_arguments(parser: argparse.ArgumentParser) -> None:
@@ -48,23 +50,58 @@ def consent_of(arguments: argparse.Namespace) -> Consent:
     return Consent(arguments.yes, arguments.accept, arguments.command_line)
 
 
-async def accepted(risks: Sequence[RiskyChange], given: Consent) -> Confirmed:
+async def accepted(
+    risks: Sequence[RiskyChange],
+    given: Consent,
+    earlier: Confirmed | None = None,
+    state: str = UNCHANGED,
+) -> Confirmed:
     """Get consent to the risks of a manager's forecast, and print those that need no question.
 
-    The manager checks the request again, so a kind that has appeared since then stops it.
+    The manager checks the request again, so a risk that has appeared since then stops it,
+    unless the command line covers it. `earlier` is this command's consent so far, which the
+    result includes. `state` says what the command has changed so far.
     """
-    lacking = [risk for risk in risks if not given.covers(risk)]
-    for risk in risks:
-        if risk not in lacking:
+    if earlier is None:
+        for risk in filter(given.covers, risks):
             print(printable(risk.warning), file=sys.stderr)
+        earlier = confirming(RiskKind if given.yes else given.kinds)
+    agreed = [value for _, value in earlier]
+    lacking = [r for r in risks if not given.covers(r) and confirmation_of(r) not in agreed]
     if lacking:
-        await ask_for_consent(lacking, given)
-    seen = (risk.kind for risk in risks if needs_consent(risk))
-    kinds = dict.fromkeys((*seen, *(RiskKind if given.yes else given.kinds)))
-    return [("confirmed", str(kind)) for kind in kinds]
+        await ask_for_consent(lacking, given, state)
+    later_kinds = (risk.kind for risk in risks if given.yes and needs_consent(risk))
+    return confirming((*agreed, *map(confirmation_of, lacking), *later_kinds))
 
 
-async def ask_for_consent(risks: Sequence[RiskyChange], given: Consent) -> None:
+def confirmation_of(risk: RiskyChange) -> str:
+    """Return the value of `confirmed` that accepts a risk which the owner has seen."""
+    return risk.id or risk.kind  # COMPAT(peer 0.8): Its forecasts have no IDs.
+
+
+def confirming(values: Iterable[str]) -> Confirmed:
+    """Return the query for the IDs or kinds of risks, or for a plan's `confirmations`."""
+    return [("confirmed", str(value)) for value in dict.fromkeys(values)]
+
+
+async def asking_again(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Run `attempt`, which reads a plan, asks and writes, until the plan was still true."""
+    for _ in range(MAX_CONFIRMATIONS):
+        try:
+            return await attempt()
+        except ClusterError as error:
+            if error.code != ErrorCode.NEEDS_CONSENT:
+                raise
+        print("The cluster has changed meanwhile, so the plan is made again.", file=sys.stderr)
+    raise FailedPrecondition(
+        "the risks of this command keep changing: see `shoal status`, and run it again once"
+        " other changes have finished"
+    )
+
+
+async def ask_for_consent(
+    risks: Sequence[RiskyChange], given: Consent, state: str = UNCHANGED
+) -> None:
     """Ask the person at the terminal. Raise if the answer is no, or if there is nobody."""
     warnings = [risk.warning for risk in risks]
     with controlling_terminal() as terminal:
@@ -80,7 +117,7 @@ async def ask_for_consent(risks: Sequence[RiskyChange], given: Consent) -> None:
     raise FailedPrecondition(
         "\n".join(
             (
-                "nothing was changed, because this needs consent:",
+                f"{state}, because this needs consent:",
                 *lines,
                 f"To go on anyway, {way}",
             )

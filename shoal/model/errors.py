@@ -38,6 +38,7 @@ class ErrorCode(StrEnum):
     UNKNOWN_ROUTE = "UnknownRoute"
     NOT_A_MANAGER = "NotAManager"
     NEEDS_ADMIN = "NeedsAdmin"
+    NEEDS_CONSENT = "NeedsConsent"
     NEEDS_GRANT = "NeedsGrant"
     FOLLOW_WITH_RANGE = "FollowWithRange"
     JOIN_CONTINUES = "JoinContinues"

@@ -1,5 +1,6 @@
 """The handlers that remove an app."""
 
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from aiohttp import web
@@ -19,6 +20,7 @@ from manager.state.view import is_lost, is_review_app
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
+from shoal.model.api.apps.deploys import AppRemoval
 from shoal.model.api.hosts import InventoryItem
 from shoal.model.api.routes import shoal_routes
 from shoal.model.changes import Group
@@ -35,13 +37,30 @@ class AppRemovalHandlers:
 
     @handles(shoal_routes.APP_PLAN_REMOVAL)
     async def plan_removal(self, call: Call) -> web.StreamResponse:
+        await import_in_thread("manager.api.query_consent")
+        from manager.api.query_consent import confirmations
+
+        plan = await self._plan(call)
+        shown = confirmations(self._backend.operations, _losses(plan))
+        return call.json(replace(plan, confirmations=shown))
+
+    async def _plan(self, call: Call) -> AppRemoval:
         await import_in_thread("manager.apps.plan.container_data")
         from manager.apps.plan.container_data import removal_warnings
 
         view, ask = (await self._backend.read(call)).memory, self._backend.ask_agent
         plan = await self._remover(call).plan()
         lost = () if plan.is_review else await removal_warnings(view, call.parts["app"], ask)
-        return call.json(replace(plan, warnings=(*plan.warnings, *lost)))
+        return replace(plan, warnings=(*plan.warnings, *lost))
+
+    async def _agreed_volumes(self, call: Call) -> Sequence[str]:
+        """Raise if the removal loses more than the plan that the client has shown."""
+        await import_in_thread("manager.api.query_consent")
+        from manager.api.query_consent import require_shown
+
+        plan = await self._plan(call)
+        require_shown(self._backend.operations, call, _losses(plan))
+        return plan.volumes
 
     @handles(shoal_routes.APP_REMOVAL_WAIT)
     async def removal_wait(self, call: Call) -> web.StreamResponse:
@@ -53,7 +72,8 @@ class AppRemovalHandlers:
         operations = await self._backend.read(call)
         app = call.parts["app"]
         if not is_review_app(view := operations.memory, app):
-            return call.json(await self._remover(call).remove())
+            agreed = await self._agreed_volumes(call) if call.texts("confirmed") else None
+            return call.json(await self._remover(call).remove(agreed))
 
         def decide() -> tuple[Group, None]:
             review, now = view.keyed(ReviewApp, app), self._backend.clock.now()
@@ -86,3 +106,9 @@ class AppRemovalHandlers:
             node = find_node(memory, item.nodes[0])
             await remove_volume(self._backend.agents, node, item.name)
             await await_removal_report(memory, node.id, item.name)
+
+
+def _losses(plan: AppRemoval) -> Iterator[str]:
+    yield from plan.warnings
+    if plan.volumes:  # as one effect, because the IDs of hundreds would not fit into a URL
+        yield f"the volumes that are deleted are {', '.join(sorted(plan.volumes))}"

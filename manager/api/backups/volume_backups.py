@@ -10,7 +10,12 @@ from manager.api.backend import Backend
 from manager.api.backups.consent import refuse
 from manager.api.backups.storages import storages_of
 from manager.api.leader_relay import relay_to_leader
-from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
+from manager.api.query_consent import (
+    confirmations,
+    require_query_consent,
+    require_shown,
+    with_ids,
+)
 from manager.backup import earlier_apps, restore_tests, take_over
 from manager.backup.definitions.status import definition_statuses, requesting
 from manager.backup.settings.pruning import Losses, pruning_of
@@ -36,6 +41,7 @@ from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
     RestoreRequest,
+    RestoreStatus,
     RestoreTestRequest,
 )
 from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
@@ -148,9 +154,10 @@ class VolumeBackupHandlers:
         if (relayed := await self._relay(call, request)) is not None:
             return relayed
         planned = await self._plan(app, request)
-        return call.json(
-            restore_plan.describe(self._memory, app, request, planned, self._now())
-        )
+        plan = restore_plan.describe(self._memory, app, request, planned, self._now())
+        shown = confirmations(self._operations, restore_plan.losses(self._memory, app, planned))
+        risks = with_ids(self._operations, plan.risks)
+        return call.json(replace(plan, risks=risks, confirmations=shown))
 
     @handles(shoal_routes.APP_RESTORE)
     async def restore(self, call: Call) -> web.StreamResponse:
@@ -162,13 +169,16 @@ class VolumeBackupHandlers:
         planned = await self._plan(app, request)
         if planned.refusal:
             raise FailedPrecondition(planned.refusal)
-        require_query_consent(self._operations, call, planned.risks, OF_OLD_CLIENT)
-        start = restore_requests.start_restore
-        return call.json(
-            await self._operations.writer.write(
-                lambda: start(self._operations, app, request, planned, self._now())
+        require_query_consent(self._operations, call, planned.risks)
+
+        def start() -> tuple[Group, RestoreStatus]:
+            operations = self._operations
+            require_shown(operations, call, restore_plan.losses(self._memory, app, planned))
+            return restore_requests.start_restore(
+                operations, app, request, planned, self._now()
             )
-        )
+
+        return call.json(await self._operations.writer.write(start))
 
     async def _check(self, call: Call, request: RestoreRequest) -> None:
         restore_plan.check_request(request)

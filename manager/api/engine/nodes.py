@@ -18,6 +18,7 @@ from manager.operations.lookup import find_node
 from manager.operations.networks import route_conflicts_of
 from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
 from manager.state.view import View, contact_address_of, mesh_of
+from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import docker_routes
@@ -104,14 +105,39 @@ class NodeHandlers:
             view = (await self._backend.read(call)).memory
             risks = drain_risks(view, find_node(view, call.parts["id"]))
             warnings = [risk.message for risk in risks]
+        if call.texts("confirmed"):  # Docker's clients send none, and are not stopped
+            await self._require_shown_labels(call, spec)
         await nodes.update(call.parts["id"], spec, version)
         return call.json({"Warnings": warnings}) if warnings else call.empty(200)
 
+    async def _require_shown_labels(self, call: Call, spec: NodeSpec) -> None:
+        await import_in_thread("manager.api.live.label_forecast")
+        await import_in_thread("manager.api.query_consent")
+        from manager.api.live.label_forecast import label_warnings
+        from manager.api.query_consent import require_shown
+
+        operations = await self._backend.read(call)
+        node = find_node(operations.memory, call.parts["id"])
+        require_shown(operations, call, label_warnings(operations.memory, node, spec.labels))
+
     @handles(docker_routes.NODE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        nodes = self._backend.operations.nodes
-        await nodes.remove(call.parts["id"], force=call.flag("force"))
+        if call.texts("confirmed"):  # Docker's clients send none, and are not stopped
+            await self._remove_with_consent(call)
+        else:
+            nodes = self._backend.operations.nodes
+            await nodes.remove(call.parts["id"], force=call.flag("force"))
         return call.empty(200)
+
+    async def _remove_with_consent(self, call: Call) -> None:
+        await import_in_thread("manager.api.live.node_removal")
+        from manager.api.live.node_removal import leaving_nodes, require_removal_consent
+
+        operations = await self._backend.read(call)
+        leaving = leaving_nodes(operations.memory, call)
+        check = await require_removal_consent(self._backend, call, leaving)
+        ids = (node.id for node in leaving)
+        await operations.nodes.remove(*ids, force=call.flag("force"), check=check)
 
 
 def _with_join_address(view: View, node: Node) -> Node:

@@ -15,8 +15,12 @@ from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, read_containers, read_inventory
-from manager.api.live.removal_risks import removal_risks
-from manager.api.query_consent import OF_OLD_CLIENT, require_query_consent
+from manager.api.live.node_removal import (
+    forecast_removal,
+    leaving_nodes,
+    require_removal_consent,
+)
+from manager.api.query_consent import confirmations, require_query_consent, with_ids
 from manager.apps.plan.container_data import node_data_risks
 from manager.apps.services.drain_risks import drain_risks
 from manager.operations.lookup import find_node
@@ -69,8 +73,7 @@ class HostHandlers:
         await self._backend.catch_up(call)
         node = find_node(self._view, call.parts["id"])
         if event == _REMOVAL:
-            others = (find_node(self._view, name) for name in call.texts("also"))
-            risks = await self._removal_risks(list({n.id: n for n in (node, *others)}.values()))
+            risks = await forecast_removal(self._backend, leaving_nodes(self._view, call))
             return call.json(
                 HostForecast(services=(), loses_quorum=False, notices=(), risks=risks)
             )
@@ -85,47 +88,54 @@ class HostHandlers:
         if searches:
             lost = await node_data_risks(self._view, node.id, self._backend.ask_agent)
             found = replace(found, risks=(*found.risks, *lost))
-        return found
-
-    async def _removal_risks(self, nodes: Sequence[Node]) -> tuple[RiskyChange, ...]:
-        drains = {node.id: await self._forecast("drain", node, searches=True) for node in nodes}
-        agents = self._backend.agents
-        volumes = await read_inventory(self._view, agents, "volumes", of_silent_nodes=True)
-        return tuple(dict.fromkeys(removal_risks(self._view, nodes, drains, volumes)))
+        return replace(found, risks=with_ids(self._backend.operations, found.risks))
 
     @handles(shoal_routes.NODE_LABEL_FORECAST)
     async def label_forecast(self, call: Call) -> web.StreamResponse:
         wanted = await call.body(NodeLabels)
         node = await self._node(call)
         warnings = tuple(label_warnings(self._view, node, wanted.labels))
-        return call.json(LabelForecast(warnings=warnings))
+        shown = confirmations(self._backend.operations, warnings)
+        return call.json(LabelForecast(warnings=warnings, confirmations=shown))
 
     @handles(shoal_routes.NODE_SET_AVAILABILITY)
     async def availability(self, call: Call) -> web.StreamResponse:
         wanted = await call.body(AvailabilityChange)
         node = await self._node(call)
-        if wanted.availability == Availability.DRAIN != node.spec.availability:
+        drains = wanted.availability == Availability.DRAIN != node.spec.availability
+        lost: Sequence[RiskyChange] = ()
+        if drains:
             lost = await node_data_risks(self._view, node.id, self._backend.ask_agent)
-            risks = (*drain_risks(self._view, node), *lost)
-            require_query_consent(self._backend.operations, call, risks, OF_OLD_CLIENT)
             node = await self._node(call)  # the search takes time
+
+        def check(present: Node) -> None:
+            if drains:
+                risks = (*drain_risks(self._view, present), *lost)
+                require_query_consent(self._backend.operations, call, risks)
+
         spec = replace(node.spec, availability=wanted.availability)
-        await self._nodes.update(node.id, spec, node.version)
+        await self._nodes.update(node.id, spec, node.version, check)
         return call.empty(204)
 
     @handles(shoal_routes.NODE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        risks = await self._removal_risks([await self._absent_node(call)])
-        require_query_consent(self._backend.operations, call, risks)
-        node = await self._absent_node(call)  # it may have returned meanwhile
+        await self._backend.read(call)
+        node = self._absent_node(call)
+        check_data = await require_removal_consent(self._backend, call, [node])
+
+        def check() -> None:
+            self._absent_node(call)  # it may have returned meanwhile
+            check_data()
+
+        node = await self._node(call)
         if node.spec.role == NodeRole.MANAGER:
             spec = replace(node.spec, role=NodeRole.WORKER.value)
-            await self._nodes.update(node.id, spec, node.version)
-        await self._nodes.remove(node.id, force=True)
+            await self._nodes.update(node.id, spec, node.version, lambda _: check())
+        await self._nodes.remove(node.id, force=True, check=check)
         return call.empty(204)
 
-    async def _absent_node(self, call: Call) -> Node:
-        node = await self._node(call)
+    def _absent_node(self, call: Call) -> Node:
+        node = find_node(self._view, call.parts["id"])
         if node.is_connected and not node.left:
             raise Conflict(
                 f"node {node.name} is up: `shoal node rm {quote(node.name)}` moves its tasks,"

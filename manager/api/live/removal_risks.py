@@ -24,15 +24,16 @@ _NAMED = 8
 def removal_risks(
     view: View, nodes: Sequence[Node], drains: Mapping[NodeID, HostForecast], volumes: Inventory
 ) -> Iterator[RiskyChange]:
-    """Yield the risks of removing all these nodes, given the forecast of each one's drain."""
-    for node in nodes:
-        yield from (risk for risk in drains[node.id].risks if risk.kind != RiskKind.DRAIN)
+    """Yield the risks of removing all these nodes, given the forecasts of their drains."""
+    for drain in drains.values():
+        yield from (risk for risk in drain.risks if risk.kind != RiskKind.DRAIN)
     leaving: set[str] = {node.id for node in nodes}
     down = {node.id for node in nodes if node.state is not NodeState.READY}
     yield from map(_loss, lost_copies(volumes, leaving, down))
     for node in nodes:
         yield from _of_volumes(node, volumes)
-        yield from _of_services(node, drains[node.id])
+        if node.id in drains:
+            yield from _of_services(node, drains[node.id])
     if topology := topology_of(view):
         yield from map(_loss, lost_paths(topology.peers, leaving))
 

@@ -1,6 +1,6 @@
 """Removes an app and its history. Volumes and their settings stay, unless the caller asks."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from datetime import timedelta
 from functools import partial
 from shlex import quote
@@ -46,7 +46,7 @@ from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import secret_and_config_ids
-from shoal.model.errors import NotFound
+from shoal.model.errors import Conflict, NotFound
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
@@ -166,14 +166,22 @@ class AppRemover:
                 identity = ServiceID(self._operations.ids.new())
                 yield Create(Service(id=identity, created_at=now, updated_at=now, spec=spec))
 
-    async def remove(self) -> AppRemoval:
-        """Remove the app, and return what was removed and what was kept."""
+    async def remove(self, agreed: Collection[str] | None = None) -> AppRemoval:
+        """Remove the app, and return what was removed and what was kept.
+
+        `agreed` are the volumes of the plan that the owner has seen, if any.
+        """
         removal, operations = await self.plan(), self._operations
         removed = {service.id for service in self._memory.services_of_app(self._app)}
         if clients := self._clients():
             stop = Stop(operations, self._clock, self._app, clients, timedelta(), removes=True)
             await stop.run(self._log_failure)
             removal = await self.plan()  # the stop may have taken minutes
+        if agreed is not None and (new := set(removal.volumes).difference(agreed)):
+            raise Conflict(
+                f"app {self._app} was not removed, because it has got volume {min(new)}"
+                " meanwhile. Some of its services may be stopped: run the command again"
+            )
         volumes = AppVolumes(self._memory, self._app)
         stop_times = [
             stop_time(self._memory, s.spec) for s in self._memory.services_of_app(self._app)

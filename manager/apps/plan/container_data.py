@@ -57,7 +57,7 @@ async def deletion_risks(
         return ()
     found = await _data_at_risk(view, {service.id: service.spec}, ask)
     return tuple(
-        _risk(service.spec, _deletion(view, service.spec, own)) for own in found.values()
+        _risk(service.spec, _removal(view, service.spec, own)) for own in found.values()
     )
 
 
@@ -146,12 +146,7 @@ async def with_container_data(
     for service_id, found in (await lost_data(memory, containers, successors, planned)).items():
         step, before = steps[service_id]
         if _deletes_containers(step):
-            text = (
-                f"a container that this change removes has {rule.described(found)} outside"
-                " its volumes, and those files are deleted with it."
-                f" {_safe_way(view, before.spec, found)}"
-            )
-            risks.append(_risk(step.spec, text))
+            risks.append(_risk(step.spec, _removal(view, before.spec, found)))
         else:
             risks.append(_risk(step.spec, _replacement(view, step.spec, found)))
     return replace(plan, risks=tuple(risks))
@@ -173,6 +168,13 @@ def _replacement(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> s
     return (
         f"its container has {rule.described(found)} outside its volumes, and a new container"
         f" starts without those files. {_safe_way(view, spec, found)}"
+    )
+
+
+def _removal(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
+    return (
+        f"a container that this change removes has {rule.described(found)} outside its volumes,"
+        f" and those files are deleted with it. {_safe_way(view, spec, found)}"
     )
 
 

@@ -267,6 +267,16 @@ def describe(
     )
 
 
+def losses(view: View, app: str, restoration: Restoration) -> list[str]:
+    """Return what the owner agrees to with a plan: the data replaced, and the work ended."""
+    replaced = (
+        f"the data in volume {volume.volume} on {volume.hostname} is replaced"
+        for volume in restoration.volumes
+        if _exists(view, volume)
+    )
+    return [*replaced, *(risk.message for risk in stop_risks(view, view.services_of_app(app)))]
+
+
 def _exists(view: View, volume: RestoredVolume) -> bool:
     """Whether the volume may be on its node; reports leave out anonymous ones."""
     is_in_use = volume.lost_node is None and bool(services_using(view, volume.volume))

@@ -5,6 +5,7 @@ import asyncio
 import shlex
 import sys
 from collections.abc import Iterator
+from functools import partial
 
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.progress.display import say
@@ -12,6 +13,7 @@ from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import APP_QUIET_SECONDS
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.consent import asking_again, confirming
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.aio.concurrent import alongside
 from shoal.common.error_text import printable
@@ -52,14 +54,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     app = await _app_to_remove(client, arguments)
-    query = {"volumes": "1"} if arguments.volumes else {}
-    plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval, query=query)
-    for warning in plan.warnings:
-        print(printable(f"warning: {warning}"), file=sys.stderr, flush=True)
-    if not arguments.yes:
-        await _ask(app, plan)
-    async with alongside(_explain(client, app)):
-        removal = await client.call("DELETE", APP_REMOVE.path(app=app), AppRemoval, query=query)
+    removal = await asking_again(partial(_ask_and_remove, client, app, arguments))
     print(f"Removed app {app}:")
     for line in _summary(removal, "removed", "kept"):
         print(printable(line))
@@ -71,6 +66,20 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     elif removal.is_stopping:
         print("Some of its tasks are still stopping.")
     return int(removal.is_incomplete)
+
+
+async def _ask_and_remove(
+    client: Client, app: str, arguments: argparse.Namespace
+) -> AppRemoval:
+    query = [("volumes", "1")] if arguments.volumes else []
+    plan = await client.get(APP_PLAN_REMOVAL.path(app=app), AppRemoval, query=query)
+    for warning in plan.warnings:
+        print(printable(f"warning: {warning}"), file=sys.stderr, flush=True)
+    if not arguments.yes:
+        await _ask(app, plan)
+        query = [*query, *confirming(plan.confirmations)]
+    async with alongside(_explain(client, app)):
+        return await client.call("DELETE", APP_REMOVE.path(app=app), AppRemoval, query=query)
 
 
 async def _explain(client: Client, app: str) -> None:

@@ -2,6 +2,7 @@
 
 import argparse
 import shlex
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -20,7 +21,14 @@ from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, prin
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import Follower
-from shoal.cli.consent import accepted, add_consent_arguments, consent_of
+from shoal.cli.consent import (
+    accepted,
+    add_consent_arguments,
+    asking_again,
+    confirmation_of,
+    confirming,
+    consent_of,
+)
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.times import parse_time
 from shoal.common.clock import SystemClock
@@ -208,6 +216,10 @@ async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
+    return await asking_again(partial(_ask_and_restore, client, arguments))
+
+
+async def _ask_and_restore(client: Client, arguments: argparse.Namespace) -> int:
     source = await named_app(client, arguments)
     app, request = arguments.into or source, replace(arguments.request, from_app=source)
     whole = app_command("restore", app, ("--deploy", *_source_flags(arguments)))
@@ -228,8 +240,9 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     request = replace(request, snapshots=tuple(volume.snapshot for volume in plan.volumes))
     # Every script needs --yes, so that accepts no risk. A person has just agreed to the plan.
-    consent = consent_of(arguments)._replace(yes=not arguments.yes)
-    query = await accepted(plan.risks, consent) if plan.risks else []
+    query = confirming((*plan.confirmations, *map(confirmation_of, plan.risks)))
+    if arguments.yes:
+        query = await accepted(plan.risks, consent_of(arguments)._replace(yes=False))
     path = APP_RESTORE.path(app=app)
     begun = await client.call("POST", path, RestoreStatus, body=request, query=query)
     status = await follow_restore(client, begun)

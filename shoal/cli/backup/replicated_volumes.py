@@ -4,6 +4,7 @@ import argparse
 import re
 import sys
 from collections.abc import Sequence
+from functools import partial
 
 from shoal.cli.apps.targets import volume_name
 from shoal.cli.backup.host_volume import (
@@ -17,6 +18,7 @@ from shoal.cli.backup.host_volume import (
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.consent import Confirmed, asking_again, confirming
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.replicated_volumes import (
@@ -83,8 +85,12 @@ async def _plan(client: Client, route: Route, request: object) -> VolumeChange:
     return await client.call("POST", route.path(), VolumeChange, body=request, query=_CHECK)
 
 
-async def carry_out(client: Client, route: Route, request: object) -> VolumeChange:
-    change = await client.call("POST", route.path(), VolumeChange, body=request)
+async def carry_out(
+    client: Client, route: Route, request: object, confirmed: Confirmed = ()
+) -> VolumeChange:
+    change = await client.call(
+        "POST", route.path(), VolumeChange, body=request, query=confirmed
+    )
     await _wait_for(client, change.volumes)
     return change
 
@@ -119,6 +125,10 @@ async def _replicate(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _promote(client: Client, arguments: argparse.Namespace) -> int:
+    return await asking_again(partial(_ask_and_promote, client, arguments))
+
+
+async def _ask_and_promote(client: Client, arguments: argparse.Namespace) -> int:
     request = PromoteRequest(volumes=tuple(arguments.volumes), node=arguments.node)
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_PROMOTE, request)
     if plan.volumes and has_terminal() and not arguments.yes:
@@ -128,7 +138,8 @@ async def _promote(client: Client, arguments: argparse.Namespace) -> int:
         if plan.volumes and not arguments.yes:
             raise FailedPrecondition("nothing was changed: add --yes to use this copy")
     if plan.volumes:
-        change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_PROMOTE, request)
+        shown = confirming(() if arguments.yes else plan.confirmations)
+        change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_PROMOTE, request, shown)
         print(printable(f"Services now use {', '.join(change.volumes)} on {change.node}"))
         await _wait_for_services(client, change)
     return 0

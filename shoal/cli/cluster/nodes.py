@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import wait_while
+from shoal.cli.consent import Confirmed
 from shoal.common.error_text import printable
 from shoal.model.api.packages import ARCHITECTURES
 from shoal.model.api.routes import docker_routes, shoal_routes
@@ -117,13 +118,17 @@ async def set_role(cluster: Client, node_id: str, role: str) -> None:
         await _update(cluster, node, replace(node.spec, role=role))
 
 
-async def set_labels(cluster: Client, node: Node, labels: Mapping[str, str]) -> None:
+async def set_labels(
+    cluster: Client, node: Node, labels: Mapping[str, str], confirmed: Confirmed = ()
+) -> None:
     """Replace all labels. It fails if the node's spec was changed since `node` was read."""
-    await _update(cluster, node, replace(node.spec, labels=labels))
+    await _update(cluster, node, replace(node.spec, labels=labels), confirmed)
 
 
-async def _update(cluster: Client, node: Node, spec: NodeSpec) -> None:
-    query = {"version": str(node.version.index)}
+async def _update(
+    cluster: Client, node: Node, spec: NodeSpec, confirmed: Confirmed = ()
+) -> None:
+    query = [("version", str(node.version.index)), *confirmed]
     await cluster.send(
         "POST", docker_routes.NODE_UPDATE.path(id=node.id), body=spec, query=query
     )

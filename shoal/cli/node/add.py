@@ -18,6 +18,7 @@ from shoal.cli.cluster.installation.host_facts import proven_difference
 from shoal.cli.cluster.nodes import Node, list_nodes, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers
 from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.consent import Confirmed, confirmation_of, confirming
 from shoal.cli.node.removal import removal_risks
 from shoal.cli.node.replacement import (
     Replacement,
@@ -30,6 +31,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.routes.shoal_routes import MESH_STATUS
+from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.mesh_health.diagnosis import diagnose_mesh
 from shoal.model.mesh_health.findings import FindingKind
@@ -114,10 +116,8 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
             enrollment.enforce(
                 memory_warnings(recruit.name, recruit.facts, is_manager=is_manager)
             )
-        losses = []
-        if lost:
-            losses = [risk.message for risk in await removal_risks(cluster, lost)]
-        await _confirm(enrollment, losses, is_confirmed=arguments.yes)
+        risks = await removal_risks(cluster, lost) if lost else ()
+        confirmed = await _confirm(enrollment, risks, is_confirmed=arguments.yes)
         await enrollment.install(new, cluster)
 
         async def join(recruit: Recruit) -> None:
@@ -125,7 +125,7 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
             await enrollment.join(cluster, cluster_id, recruit, role, has_mesh=has_mesh)
 
         await enrollment.progress.on_each(recruits, join)
-        await take_places(cluster, cluster_id, replacements, enrollment.progress)
+        await take_places(cluster, cluster_id, replacements, enrollment.progress, confirmed)
     _report(recruits, replacements, nodes, arguments.role)
     added = {recruit.facts.hostname for recruit in new}
     await _warn_of_layout(cluster, nodes, added, has_mesh=has_mesh)
@@ -133,16 +133,18 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _confirm(
-    enrollment: Enrollment, losses: Sequence[str], *, is_confirmed: bool
-) -> None:
+    enrollment: Enrollment, risks: Sequence[RiskyChange], *, is_confirmed: bool
+) -> Confirmed:
     """Without a terminal, `--replace` is consent enough: the node is down already."""
-    display, lines = enrollment.progress.display, [f"warning: {loss}" for loss in losses]
-    if lines and has_terminal() and not is_confirmed:
-        with display.paused():
-            await confirm(lines, "Replace the node?")
-        return
+    display, lines = enrollment.progress.display, [risk.warning for risk in risks]
+    if has_terminal() and not is_confirmed:
+        if lines:
+            with display.paused():
+                await confirm(lines, "Replace the node?")
+        return confirming(map(confirmation_of, risks))
     for line in lines:
         display.note(printable(line))
+    return confirming((*RiskKind, *(risk.kind for risk in risks)))
 
 
 def _report(

@@ -4,11 +4,18 @@ import argparse
 import sys
 from collections import defaultdict
 from collections.abc import Sequence
+from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
-from shoal.cli.consent import Confirmed, accepted, add_consent_arguments, consent_of
+from shoal.cli.consent import (
+    Confirmed,
+    accepted,
+    add_consent_arguments,
+    asking_again,
+    consent_of,
+)
 from shoal.cli.node.drain_wait import DrainWait, stop_seconds
 from shoal.cli.subcommands import Subcommands, add_command, seconds, set_action
 from shoal.cli.tables import print_table
@@ -48,6 +55,10 @@ def add_commands(commands: Subcommands) -> None:
 
 
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:
+    return await asking_again(partial(_ask_and_drain, client, arguments))
+
+
+async def _ask_and_drain(client: Client, arguments: argparse.Namespace) -> int:
     path = NODE_FORECAST.path(id=arguments.node)
     forecast = await client.get(path, HostForecast, query={"event": "drain", "search": "1"})
     if forecast.services:

@@ -2,10 +2,12 @@
 
 import argparse
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes, set_labels
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
+from shoal.cli.consent import asking_again, confirming
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
@@ -54,9 +56,7 @@ async def _label(client: Client, arguments: argparse.Namespace) -> int:
         raise InvalidArgument(printable(with_suggestion(sentence, missing[0], own)))
     labels = {key: own[key] for key in own if key not in arguments.removed} | wanted
     if labels != own:
-        warnings = await _warnings(client, node, labels)
-        await confirm_warnings(warnings, "change the labels", is_confirmed=arguments.yes)
-        await set_labels(client, node, labels)
+        await asking_again(partial(_change, client, node, labels, yes=arguments.yes))
         node = await inspect_node(client, node.id)
     _print([node], as_json=arguments.json)
     return 0
@@ -87,9 +87,11 @@ def _parse(texts: Sequence[str], removed: Sequence[str]) -> dict[str, str]:
     return labels
 
 
-async def _warnings(client: Client, node: Node, labels: Mapping[str, str]) -> Sequence[str]:
+async def _change(client: Client, node: Node, labels: Mapping[str, str], *, yes: bool) -> None:
     path, body = NODE_LABEL_FORECAST.path(id=node.id), NodeLabels(labels=labels)
-    return (await client.call("POST", path, LabelForecast, body=body)).warnings
+    forecast = await client.call("POST", path, LabelForecast, body=body)
+    await confirm_warnings(forecast.warnings, "change the labels", is_confirmed=yes)
+    await set_labels(client, node, labels, confirming(() if yes else forecast.confirmations))
 
 
 def _print(nodes: Sequence[Node], *, as_json: bool) -> None:

@@ -7,7 +7,14 @@ from functools import partial
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_with_client
 from shoal.cli.confirmation import confirm, has_terminal
-from shoal.cli.consent import Confirmed, accepted, add_consent_arguments, consent_of
+from shoal.cli.consent import (
+    Confirmed,
+    accepted,
+    add_consent_arguments,
+    asking_again,
+    confirming,
+    consent_of,
+)
 from shoal.cli.node.reboot_progress import RebootProgress, has_order
 from shoal.cli.subcommands import Subcommands, add_command
 from shoal.cli.tables import print_table
@@ -83,6 +90,12 @@ async def _reboot(client: Client, arguments: argparse.Namespace) -> int:
         needed=arguments.needed,
         cron=arguments.schedule or "",
     )
+    return await asking_again(partial(_ask_and_reboot, client, arguments, request))
+
+
+async def _ask_and_reboot(
+    client: Client, arguments: argparse.Namespace, request: RebootRequest
+) -> int:
     plan = await client.call("POST", shoal_routes.REBOOT_PLAN.path(), RebootPlan, body=request)
     _print_plan(plan)
     if arguments.dry_run:
@@ -145,7 +158,8 @@ async def _confirm(plan: RebootPlan, arguments: argparse.Namespace) -> Confirmed
             )
         await confirm(())
     # A scheduled reboot waits instead.
-    return await accepted(() if arguments.schedule else plan.risks, consent_of(arguments))
+    of_risks = await accepted(() if arguments.schedule else plan.risks, consent_of(arguments))
+    return [*of_risks, *confirming(() if arguments.yes else plan.confirmations)]
 
 
 def _warn(warnings: list[str]) -> None:

@@ -19,11 +19,18 @@ from shoal.cli.cluster.enrollment import Recruit
 from shoal.cli.cluster.nodes import Node, inspect_node, set_labels
 from shoal.cli.cluster.progress import HostProgress
 from shoal.cli.cluster.role_changes import change_role
+from shoal.cli.consent import Confirmed
 from shoal.cli.node.labels import listed_labels
 from shoal.cli.node.removal import forget_node
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import NODE_REMOVE
-from shoal.model.errors import ClusterError, FailedPrecondition, OutOfSequence
+from shoal.model.errors import (
+    ClusterError,
+    Conflict,
+    ErrorCode,
+    FailedPrecondition,
+    OutOfSequence,
+)
 from shoal.model.formats.wording import with_suggestion
 from shoal.model.nodes import plugins
 
@@ -134,13 +141,14 @@ async def take_places(
     cluster_id: str,
     replacements: Sequence[Replacement],
     progress: HostProgress,
+    confirmed: Confirmed = (),
 ) -> None:
-    """Finish the replacements, whose hosts have joined."""
+    """Finish the replacements, whose hosts have joined. `confirmed` accepts the losses."""
     ids = [
         (await swarm_state(replacement.recruit.client)).node_id for replacement in replacements
     ]
     try:
-        for step in (_copy_labels, _remove_lost, _take_role):
+        for step in (_copy_labels, partial(_remove_lost, confirmed=confirmed), _take_role):
             for replacement, node_id in zip(replacements, ids, strict=True):
                 with progress.about(replacement.recruit.name):
                     node = await inspect_node(cluster, node_id)
@@ -161,12 +169,23 @@ async def _copy_labels(
 
 
 async def _remove_lost(
-    cluster: Client, cluster_id: str, replacement: Replacement, *_: object
+    cluster: Client,
+    cluster_id: str,
+    replacement: Replacement,
+    *_: object,
+    confirmed: Confirmed = (),
 ) -> None:
     if (lost := replacement.lost) is not None:
         # The manager refuses if the node has returned, or if the quorum needs it.
-        removal = partial(cluster.send, "POST", NODE_REMOVE.path(id=lost.id))
-        await write_rest(removal, "The new node has joined")
+        removal = partial(cluster.send, "POST", NODE_REMOVE.path(id=lost.id), query=confirmed)
+        try:
+            await write_rest(removal, "The new node has joined")
+        except Conflict as error:
+            if error.code != ErrorCode.NEEDS_CONSENT:
+                raise
+            raise FailedPrecondition(
+                f"what the cluster loses with {lost.name} has changed since you were asked"
+            ) from error
         update_cluster(cluster_id, partial(forget_node, lost.id))
 
 

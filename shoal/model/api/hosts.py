@@ -12,7 +12,9 @@ GET    /shoal/v1/inventory/KIND        Inventory of those, or of secrets or conf
        ?size=1&all=1                   measures volumes; adds the volumes of down nodes
 GET    /shoal/v1/containers            ContainerList: the standalone containers of all nodes
 
-A drain or removal that needs consent is refused without `?confirmed=KIND` for each such kind.
+A drain or removal is refused without `?confirmed=ID` for each risk that needs consent, or
+`?confirmed=KIND`. With `confirmed`, Docker's route that removes a node checks the same, and
+takes `also`; the one that updates a node takes the `confirmations` of a `LabelForecast`.
 """
 
 from collections.abc import Mapping
@@ -43,6 +45,7 @@ class LabelForecast(FullJSON, frozen=True, kw_only=True):
     """One warning for each service whose placement the labels would break."""
 
     warnings: tuple[str, ...] = ()
+    confirmations: tuple[str, ...] = ()
 
 
 class Pruned(FullJSON, frozen=True, kw_only=True):

@@ -61,7 +61,8 @@ class PlannedReboot(FullJSON, frozen=True, kw_only=True):
 class RebootPlan(FullJSON, frozen=True, kw_only=True):
     """The nodes in their order. `waits_for` is what holds back the first one.
 
-    A request to reboot confirms `risks` with `?confirmed=KIND`.
+    A request to reboot has `?confirmed=` with the ID or kind of each of the `risks`. If it also
+    has the `confirmations`, it reboots no other nodes than these.
     """
 
     nodes: tuple[PlannedReboot, ...]
@@ -69,6 +70,7 @@ class RebootPlan(FullJSON, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     waits_for: str = ""
     risks: tuple[RiskyChange, ...] = ()
+    confirmations: tuple[str, ...] = ()
 
 
 class RebootRow(FullJSON, frozen=True, kw_only=True):

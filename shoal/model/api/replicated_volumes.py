@@ -127,8 +127,10 @@ class VolumeChange(FullJSON, frozen=True, kw_only=True):
             nothing to do.
         node: the name of the node on which their services run afterwards.
         effects: sentences that say what stops, is lost and is kept.
+        confirmations: as `confirmed` in its query, they limit a promotion to these effects.
     """
 
     volumes: tuple[str, ...] = ()
     node: str = ""
     effects: tuple[str, ...] = ()
+    confirmations: tuple[str, ...] = ()

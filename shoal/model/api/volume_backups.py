@@ -271,7 +271,8 @@ class RestorePlan(FullJSON, frozen=True, kw_only=True):
 
     With a `refusal`, a backup may be damaged, and the restore needs a person's consent. A
     request has that if it names the backup, or the plan's snapshots. The `risks` are among
-    the `effects` too, and the request must name their kinds with `confirmed` in its query.
+    the `effects` too, and the request must name their IDs or kinds with `confirmed` in its
+    query. If that also has the `confirmations`, no other data is replaced than the plan says.
     """
 
     app: str
@@ -281,6 +282,7 @@ class RestorePlan(FullJSON, frozen=True, kw_only=True):
     effects: tuple[str, ...] = ()
     refusal: str = ""
     risks: tuple[RiskyChange, ...] = ()
+    confirmations: tuple[str, ...] = ()
 
 
 class RestoreState(StrEnum):

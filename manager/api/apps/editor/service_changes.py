@@ -11,6 +11,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
 from manager.apps.plan.container_data import deletion_risks, removal_risks, restart_risks
+from manager.apps.plan.risk_confirmation import identified
 from manager.apps.services.service_risks import service_risks
 from manager.operations.lookup import find_service
 from manager.orchestration.tasks.readiness import update_state
@@ -88,7 +89,8 @@ class ChangeHandlers:
         scaled = self._changes.change(ServiceChange(replicas=replicas), service)
         view = self._operations.memory
         lost = await deletion_risks(view, service, scaled.spec, self._ask)
-        return call.json([*service_risks(view, service, scaled.spec), *lost])
+        risks = (*service_risks(view, service, scaled.spec), *lost)
+        return call.json(identified(self._operations.sealer, owning_app(view, service), risks))
 
     @handles(shoal_routes.SERVICE_SET_SECRET)
     async def secret(self, call: Call) -> web.StreamResponse:

@@ -310,6 +310,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         kept_reviews: the app's review apps, which stay.
         kept_others: its images, tokens, grants and backups, each with the way to delete it.
         warnings: about tasks that may be importing or migrating data.
+        confirmations: as `confirmed` in its query, they keep a removal from losing more data.
     """
 
     services: tuple[str, ...] = ()
@@ -328,6 +329,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     kept_others: tuple[str, ...] = ()
     outside_files: Mapping[str, str] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
+    confirmations: tuple[str, ...] = ()
 
 
 class RemovalWait(SwarmJSON, frozen=True, kw_only=True):

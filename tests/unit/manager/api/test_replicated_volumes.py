@@ -230,6 +230,26 @@ async def test_promotion_is_only_for_a_complete_copy_of_a_volume_that_waits(
     assert (request.action, request.node, request.uid) == (Action.PROMOTE, MANAGER2, "uid-data")
 
 
+async def test_promotion_is_refused_if_it_loses_more_than_its_plan_has_shown(
+    cluster: ReplicatedCluster,
+) -> None:
+    path, body = f"{ROUTE}/promote", {"Volumes": ["data"], "Node": "m2"}
+
+    async def shown() -> str:
+        plan = await cluster.accepted(f"{path}?check=1", body)
+        return "&".join(f"confirmed={value}" for value in plan["Confirmations"])
+
+    await cluster.volume()
+    await cluster.stop(WORKER)
+    while_current = await shown()
+    volume = cluster.view.keyed(ReplicatedVolume, "data")
+    await cluster.manager.write(
+        Update(replace(volume, record=replace(volume.record, current=(WORKER,))))
+    )
+    assert "is stale" in await cluster.refused(f"{path}?{while_current}", body)
+    await cluster.accepted(f"{path}?{await shown()}", body)
+
+
 async def test_move_takes_all_volumes_of_a_service(cluster: ReplicatedCluster) -> None:
     path = f"{ROUTE}/move"
     for name in ("data", "logs"):

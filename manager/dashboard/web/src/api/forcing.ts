@@ -7,9 +7,16 @@ const NEEDS_CONSENT = /^(.*)\. Nothing was changed; to go on anyway, add (confir
 
 const withQuery = (route: string, query: string) => `${route}${route.includes("?") ? "&" : "?"}${query}`;
 
-/** The route of a one-step change, with consent to the risks that the user has seen. */
-export const accepting = (route: string, risks: Pick<RiskyChange, "Kind">[]) =>
-  risks.reduce((longer, { Kind }) => withQuery(longer, path`confirmed=${Kind}`), route);
+/** The route of a one-step change, with consent to the risks or the plan that the user has seen. */
+export const accepting = (route: string, risks: Pick<RiskyChange, "ID">[], confirmations: string[] = []) =>
+  [...risks.map(({ ID }) => ID), ...confirmations].reduce(
+    (longer, value) => withQuery(longer, path`confirmed=${value}`),
+    route,
+  );
+
+/** The same for the `confirmed` fields of a form, which has them beside what it shows. */
+export const acceptingShown = (route: string, fields: FormData) =>
+  accepting(route, [], fields.getAll("confirmed").map(String));
 
 /** Like `call`, but asks the user if the change needs consent, or would end a deploy or a canary. */
 export async function callAsking(method: string, route: string, body?: unknown): Promise<unknown> {

@@ -77,7 +77,7 @@ async def drain_by_dashboard(owner: Owner, kind: str, consents: bool) -> None:
 
 async def drain_by_api(owner: Owner, kind: str, consents: bool) -> None:
     answer = await owner.post("nodes/w1/availability" + f"?confirmed={kind}" * consents, DRAIN)
-    assert ("upgrade the client" in answer) == (KINDS[kind] and not consents)
+    assert (f"add confirmed={kind}" in answer) == (KINDS[kind] and not consents)
 
 
 @pytest.mark.parametrize(

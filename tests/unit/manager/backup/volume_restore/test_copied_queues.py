@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import stopping
 from shoal.model.api.volume_backups import RestoreRequest
@@ -51,3 +52,17 @@ async def test_own_restore_and_a_stopped_source_need_no_consent(apps) -> None:
         await apps.manager.write(*stopping(apps.memory, service, apps.now()))
     await asyncio.sleep(5)
     assert not (await apps.restore("staging", from_app="shop")).error
+
+
+@simulated
+async def test_consent_to_a_plan_covers_only_what_that_plan_has_shown(apps) -> None:
+    await backed_up_with_queue(apps, image="redis:8")
+    narrow = replace(COPY, volumes=("db",))
+    earlier = await apps.call(apps.handlers.plan, narrow, "staging")
+    plan = await apps.call(apps.handlers.plan, COPY, "staging")
+    ids = [risk.id for risk in plan.risks]
+    with pytest.raises(Conflict, match=r"staging_jobs on .* is replaced"):
+        await apps.call(apps.handlers.restore, COPY, "staging", [*ids, *earlier.confirmations])
+    await apps.call(apps.handlers.restore, COPY, "staging", [*ids, *plan.confirmations])
+    await apps.restored("staging")
+    assert apps.content("staging_jobs") == "mails"

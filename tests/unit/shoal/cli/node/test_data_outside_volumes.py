@@ -9,7 +9,6 @@ from urllib.parse import parse_qs
 import msgspec
 import pytest
 
-from manager.api.live import hosts
 from manager.store.codec import encode
 from shoal.cli import consent
 from shoal.cli.client import host_info
@@ -18,7 +17,6 @@ from shoal.cli.node import availability, removal
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.hosts import HostForecast
 from shoal.model.api.routes.shoal_routes import HOST_USAGE, NODE_FORECAST
-from shoal.model.apps.consent import needs_consent
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
@@ -139,12 +137,3 @@ async def test_rm_of_several_nodes_gets_the_risks_of_each(client: Client) -> Non
         {"/app/w1.db"},
         {"/app/m2.db"},
     ]
-
-
-async def test_rm_needs_consent_if_the_manager_cannot_forecast_it(
-    client: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(hosts, "_REMOVAL", "unknown to 0.7")
-    (risk,) = await removal.removal_risks(client, await removal.find_nodes(client, ["w1"]))
-    assert needs_consent(risk)
-    assert "upgrade the managers first" in risk.message

@@ -17,6 +17,7 @@ export interface AppRemoval {
   KeptOthers?: string[];
   OutsideFiles?: Record<string, string>;
   Warnings?: string[];
+  Confirmations?: string[];
 }
 
 export interface DeployEvent {

@@ -6,6 +6,7 @@ export interface RebootPlan {
   Warnings: string[];
   WaitsFor: string;
   Risks: RiskyChange[];
+  Confirmations: string[];
 }
 
 export interface PlannedReboot {

@@ -45,4 +45,5 @@ export interface VolumeChange {
   Volumes: string[];
   Node: string;
   Effects: string[];
+  Confirmations: string[];
 }

@@ -24,6 +24,7 @@ export interface RestorePlan {
   Effects: string[];
   Refusal: string;
   Risks: RiskyChange[];
+  Confirmations: string[];
 }
 
 export interface PlannedVolume {

@@ -1,20 +1,21 @@
 // Removes an app, after showing what the manager would delete and keep.
 import { useState } from "preact/hooks";
 import { call, path } from "@/api/client";
+import { acceptingShown, callAsking } from "@/api/forcing";
 import { useGet } from "@/api/useGet";
 import type { AppRemoval } from "@/api/wire/api.apps.deploys";
 import { plural } from "@/format";
 import { link, navigate } from "@/router";
 import { ActionButton, Checkbox, Field, Loaded, Notice, textOf, toast, withCode } from "@/ui";
+import { ConsentFields } from "@/views/spec/Risks";
 
 export function RemoveApp({ name }: { name: string }) {
   const run = async (fields: FormData) => {
     const withVolumes = fields.has("Volumes");
     if (withVolumes && textOf(fields, "Name") !== name) throw new Error(`Type ${name} to delete its data.`);
-    const removal = await call<AppRemoval>(
-      "DELETE",
-      path`/shoal/v1/apps/${name}?volumes=${Number(withVolumes)}`,
-    );
+    // With `plan`, the manager refuses any loss that the form has not shown, also before it has loaded.
+    const route = path`/shoal/v1/apps/${name}?volumes=${Number(withVolumes)}&confirmed=plan`;
+    const removal = (await callAsking("DELETE", acceptingShown(route, fields))) as AppRemoval;
     const kept = keptVolumes(removal);
     toast(
       `Removed ${name}${kept.length ? `. Volumes kept: ${kept.join(", ")}` : ""}`,
@@ -76,8 +77,10 @@ function Effects({ name }: { name: string }) {
         VolumeNotes = {},
         SourceNote,
         Warnings = [],
+        Confirmations = [],
       }) => (
         <>
+          <ConsentFields values={Confirmations} />
           {Warnings.map((warning) => (
             <Notice key={warning} tone="bad">
               <span>{withCode(warning)}.</span>
@@ -123,6 +126,7 @@ function Effects({ name }: { name: string }) {
             <Loaded from={full}>
               {(data) => (
                 <>
+                  <ConsentFields values={data.Confirmations ?? []} />
                   {lostVolumes(data).length > 0 && (
                     <Notice tone="bad">The data in {lostVolumes(data).join(", ")} will be lost.</Notice>
                   )}

@@ -1,7 +1,7 @@
 // Asks what to restore and where, shows the manager's plan, and starts the restore.
 import { useState } from "preact/hooks";
 import { path, post } from "@/api/client";
-import { accepting } from "@/api/forcing";
+import { accepting, callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import { hasRole, isLimited } from "@/api/session";
 import type { AppBackup, RestorePlan, RestoreRequest } from "@/api/wire/api.volume_backups";
@@ -56,8 +56,8 @@ export function RestoreDialog({ app, backup, onStarted, onClose }: Props) {
   const { request, plan } = planned;
   const start = async () => {
     const Snapshots = plan.Volumes.map(({ Snapshot }) => Snapshot);
-    const route = accepting(path`/shoal/v1/apps/${plan.App}/restore`, plan.Risks ?? []);
-    await post(route, { ...request, Snapshots });
+    const route = accepting(path`/shoal/v1/apps/${plan.App}/restore`, plan.Risks ?? [], plan.Confirmations);
+    await callAsking("POST", route, { ...request, Snapshots });
     onStarted();
     navigate(link("stacks", plan.App, "backups"));
   };

@@ -7,7 +7,7 @@ import type { NodeRow } from "@/api/wire/api.live_state";
 import { plural } from "@/format";
 import { link } from "@/router";
 import { Badge, Loaded, Notice, type Tone } from "@/ui";
-import { Risks } from "@/views/spec/Risks";
+import { ConsentFields, Risks } from "@/views/spec/Risks";
 
 /** With `searches`, the node also looks for data outside volumes, which is too costly for a page that stays open. */
 export function Forecast({
@@ -57,14 +57,11 @@ export function RemovalRisks({ node }: { node: NodeRow }) {
   return <Loaded from={forecast}>{(found) => <ShownRisks {...found} />}</Loaded>;
 }
 
-/** Submitting the form consents to the kinds that it shows, which are its `confirmed` fields. */
 function ShownRisks({ Risks: risks = [] }: HostForecast) {
   return (
     <>
       <Risks risks={risks} />
-      {risks.map(({ Kind }) => (
-        <input type="hidden" name="confirmed" value={Kind} />
-      ))}
+      <ConsentFields values={risks.map(({ ID }) => ID)} />
     </>
   );
 }

@@ -1,6 +1,6 @@
 // Admin actions on a node: change its availability, role or labels, or remove it.
 import { get, path, post } from "@/api/client";
-import { accepting, callAsking } from "@/api/forcing";
+import { acceptingShown, callAsking } from "@/api/forcing";
 import type { NodeRow } from "@/api/wire/api.live_state";
 import { link, navigate } from "@/router";
 import { ActionButton, changedTexts, Editing, Field, openedWith } from "@/ui";
@@ -12,10 +12,8 @@ export function NodeActions({ node }: { node: NodeRow }) {
   const { ID, Name, State, Availability } = node;
   const set = (wanted: string) => () =>
     post(path`/shoal/v1/nodes/${ID}/availability`, { Availability: wanted });
-  const change = (verb: string, fields: FormData, body?: unknown) => {
-    const shown = fields.getAll("confirmed").map((kind) => ({ Kind: String(kind) }));
-    return callAsking("POST", accepting(path`/shoal/v1/nodes/${ID}/${verb}`, shown), body);
-  };
+  const change = (verb: string, fields: FormData, body?: unknown) =>
+    callAsking("POST", acceptingShown(path`/shoal/v1/nodes/${ID}/${verb}`, fields), body);
   const remove = (fields: FormData) => change("remove", fields).then(() => navigate(link("hosts")));
   return (
     <>

@@ -36,7 +36,7 @@ function RebootDialog({ node, onClose }: { node?: NodeRow; onClose: () => void }
   const request = node ? { Nodes: [node.ID] } : choice === ALL ? { All: true } : { Needed: true };
   const plan = usePlan(request);
   const begin = async () => {
-    await callAsking("POST", accepting(REBOOTS, plan.data?.Risks ?? []), request);
+    await callAsking("POST", accepting(REBOOTS, plan.data?.Risks ?? [], plan.data?.Confirmations), request);
     toast("The rolling reboot has begun");
   };
   return (

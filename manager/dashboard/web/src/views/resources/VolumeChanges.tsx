@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { call, path } from "@/api/client";
+import { accepting, callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
 import type {
@@ -70,7 +71,7 @@ function ReviewedChange({
           submit={label}
           danger={danger}
           disabled={!step.change.Volumes.length}
-          onSubmit={() => call(method, route, step.request)}
+          onSubmit={() => callAsking(method, accepting(route, [], step.change.Confirmations), step.request)}
           onClose={close}
         >
           {method === "DELETE" && <p>This deletes every copy. Its data will be lost.</p>}

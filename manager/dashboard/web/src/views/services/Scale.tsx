@@ -1,11 +1,11 @@
 import { useState } from "preact/hooks";
 import { get, path } from "@/api/client";
 import type { ServiceRow } from "@/api/wire/api.live_state";
-import { accepting, callAsking } from "@/api/forcing";
+import { acceptingShown, callAsking } from "@/api/forcing";
 import type { RiskyChange } from "@/api/wire/api.apps.services";
 import { useGet } from "@/api/useGet";
 import { ActionButton, Field, Notice } from "@/ui";
-import { Risks } from "@/views/spec/Risks";
+import { ConsentFields, Risks } from "@/views/spec/Risks";
 
 const risksPath = (id: string, replicas: number) =>
   path`/shoal/v1/services/${id}/risks?replicas=${`${replicas}`}`;
@@ -17,9 +17,9 @@ export function Scale({ service, shortcut }: { service: ServiceRow; shortcut?: s
     const Replicas = Number(fields.get("replicas"));
     // The user can press Enter before the warning has loaded.
     const risks = await get<RiskyChange[]>(risksPath(ID, Replicas));
-    if (!fields.get("warned") && risks.length)
+    if (risks.length && !fields.has("confirmed"))
       throw new Error("Nothing was changed. Read the warning, then press Scale again.");
-    await callAsking("POST", accepting(path`/shoal/v1/services/${ID}/change`, risks), { Replicas });
+    await callAsking("POST", acceptingShown(path`/shoal/v1/services/${ID}/change`, fields), { Replicas });
   };
   return (
     <ActionButton
@@ -54,7 +54,7 @@ function Fields({ service: { ID, Desired, Scaling } }: { service: ServiceRow }) 
         <Notice tone="warn">This pauses autoscaling until you resume it.</Notice>
       )}
       <Risks risks={risks} />
-      {risks.length > 0 && <input type="hidden" name="warned" value="yes" />}
+      <ConsentFields values={risks.map((risk) => risk.ID)} />
     </>
   );
 }

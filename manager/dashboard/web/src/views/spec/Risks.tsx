@@ -13,3 +13,14 @@ export function Risks({ risks }: { risks: RiskyChange[] }) {
     </>
   );
 }
+
+/** With these fields, `acceptingShown` consents to what the form shows, and to nothing else. */
+export function ConsentFields({ values }: { values: string[] }) {
+  return (
+    <>
+      {values.map((value) => (
+        <input key={value} type="hidden" name="confirmed" value={value} />
+      ))}
+    </>
+  );
+}
