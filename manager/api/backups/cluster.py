@@ -5,11 +5,12 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 from aiohttp import web
-from msgspec import Struct
+from msgspec import Struct, structs
 
 from manager.api.backend import Backend
 from manager.api.backups.consent import refuse, refuse_passphrase
 from manager.api.leader_relay import relay_to_leader
+from manager.api.query_consent import confirmations, require_shown
 from manager.backup import take_over
 from manager.backup.cluster.status import backup_status, begun_backup
 from manager.backup.settings import schedule
@@ -173,18 +174,35 @@ class BackupHandlers:
 
     @handles(shoal_routes.TAKE_OVER_STATUS)
     async def take_over_status(self, call: Call) -> web.StreamResponse:
-        await self._backend.read(call)
-        pending, warnings = self._memory.keyed(PendingTakeOver, PENDING), list[str]()
-        if pending is not None and take_over.paused_place(self._memory) is not None:
-            if (relayed := await self._relay(call, None)) is not None:
-                return relayed
-            warnings = await (await self._changes(call)).signs_of_old_cluster(pending)
-        return call.json(take_over.take_over_status(self._memory, warnings))
+        operations = await self._backend.read(call)
+        if self._reads_old_place() and (relayed := await self._relay(call, None)) is not None:
+            return relayed
+        warnings = await self._signs_of_old_cluster(call)
+        status = take_over.take_over_status(self._memory, warnings)
+        return call.json(
+            structs.replace(status, confirmations=confirmations(operations, warnings))
+        )
 
     @handles(shoal_routes.TAKE_OVER)
     async def end_pause(self, call: Call) -> web.StreamResponse:
+        if call.texts("confirmed") and self._reads_old_place():
+            if (relayed := await self._relay(call, None)) is not None:
+                return relayed
+            require_shown(
+                self._backend.operations, call, await self._signs_of_old_cluster(call)
+            )
         await self._write(lambda: schedule.taking_over(self._memory, self._now()))
         return call.empty()
+
+    def _reads_old_place(self) -> bool:
+        is_pending = self._memory.keyed(PendingTakeOver, PENDING) is not None
+        return is_pending and take_over.paused_place(self._memory) is not None
+
+    async def _signs_of_old_cluster(self, call: Call) -> list[str]:
+        pending = self._memory.keyed(PendingTakeOver, PENDING)
+        if pending is None or not self._reads_old_place():
+            return []
+        return await (await self._changes(call)).signs_of_old_cluster(pending)
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._backend.operations.writer.write(lambda: (decide(), None))

@@ -2,9 +2,11 @@
 
 import argparse
 import sys
+from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.consent import Confirmed, asking_again, confirming
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import TAKE_OVER, TAKE_OVER_STATUS
@@ -21,9 +23,9 @@ def add_commands(commands: Subcommands) -> None:
     set_action(parser, run)
 
 
-async def take_over(client: Client) -> None:
+async def take_over(client: Client, confirmed: Confirmed = ()) -> None:
     """Start what is paused, without asking. Does nothing if the cluster has taken over."""
-    await client.send("POST", TAKE_OVER.path())
+    await client.send("POST", TAKE_OVER.path(), query=confirmed)
 
 
 async def describe_paused(client: Client) -> list[str]:
@@ -45,6 +47,10 @@ def _warnings(status: TakeOverStatus) -> list[str]:
 
 
 async def run(client: Client, arguments: argparse.Namespace) -> int:
+    return await asking_again(partial(_ask_and_take_over, client, arguments))
+
+
+async def _ask_and_take_over(client: Client, arguments: argparse.Namespace) -> int:
     if not (status := await _status(client)).is_pending:
         print("Nothing is paused: this cluster has nothing to take over.")
         return 0
@@ -58,7 +64,7 @@ async def run(client: Client, arguments: argparse.Namespace) -> int:
                 "take over only if the old cluster is gone for good. There is no terminal for a"
                 " prompt: confirm with --yes"
             )
-    await take_over(client)
+    await take_over(client, confirming(() if arguments.yes else status.confirmations))
     print("This cluster has taken over.")
     for work in status.paused:
         print(printable(f"Resumed: {work}"))

@@ -43,9 +43,11 @@ class TakeOverStatus(FullJSON, frozen=True, kw_only=True):
     Attributes:
         paused: what waits for the take-over, such as "cron job shop_mail".
         warnings: sentences about signs that the old cluster is still running.
+        confirmations: as `confirmed` in its query, they stop a take-over at any new sign.
     """
 
     is_pending: bool = False
     backup_taken_at: datetime | None = None
     paused: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    confirmations: tuple[str, ...] = ()

@@ -25,7 +25,7 @@ source is the app's stored Compose files, or with `?generated=1` a file generate
 specs. `edit` includes `verify`; both take `?timeout=SECONDS`, like `shoal deploy`.
 
 A one-step change that would end an app's deploy or canary gets status 409 without `?force=1`.
-So does one that needs consent, without `?confirmed=KIND` for each kind that the refusal names.
+So does one that needs consent, without `?confirmed=` and the ID or kind of each risk.
 """
 
 import re

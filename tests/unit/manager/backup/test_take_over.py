@@ -75,8 +75,8 @@ class Recreated:
     async def get(self, *_):
         return await self.apps.call(self.handlers.take_over_status)
 
-    async def send(self, *_):
-        await self.apps.call(self.handlers.end_pause)
+    async def send(self, *_, query=()):
+        await self.apps.call(self.handlers.end_pause, confirmed=[value for _, value in query])
 
     async def point_at(self, location: str) -> None:
         change = ScheduleChange(
@@ -204,6 +204,25 @@ async def test_only_a_place_without_the_clusters_backups_ends_their_pause(apps) 
     assert "take-over" in apps.problems()
     assert "warning" not in " ".join(await take_over.describe_paused(cluster))
     await cluster.point_at("/backups")
+    assert cluster.is_paused
+
+
+@simulated
+async def test_command_asks_again_about_a_backup_that_came_during_its_question(apps) -> None:
+    cluster, questions = await Recreated.of(apps), []
+
+    async def answer(lines, _question) -> None:
+        questions.append("\n".join(lines))
+        if len(questions) > 1:
+            raise FailedPrecondition("cancelled")
+        cluster.files["/backups"].append(apps.now() + timedelta(minutes=1))
+
+    with (
+        patch.multiple(take_over, has_terminal=lambda: True, confirm=answer),
+        pytest.raises(FailedPrecondition, match="cancelled"),
+    ):
+        await take_over.run(cluster, argparse.Namespace(yes=False))
+    assert ["newer than the restored" in text for text in questions] == [False, True]
     assert cluster.is_paused
 
 

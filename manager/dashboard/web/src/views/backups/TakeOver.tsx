@@ -1,5 +1,5 @@
 // Ends the pause of a cluster that was created from a backup.
-import { post } from "@/api/client";
+import { accepting, callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { TakeOverStatus } from "@/api/wire/backups.take_over";
@@ -26,7 +26,7 @@ export function TakeOver({ reload }: { reload: () => void }) {
           <p>Take over only if the old cluster is gone for good, or both will do this work.</p>
         </>
       }
-      run={() => post(ROUTE).then(reload)}
+      run={() => callAsking("POST", accepting(ROUTE, [], status.data?.Confirmations)).then(reload)}
     />
   );
   return (
