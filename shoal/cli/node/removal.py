@@ -65,10 +65,10 @@ class _Removal:
 
     async def agree(self) -> None:
         """Ask until the risks are still those shown: a demotion or a drain does harm, too."""
-        risks = await removal_risks(self._cluster, self._nodes)
+        risks = await self._risks()
         self._confirmed = await accepted((*risks, _lost_logs(self._nodes)), self._given)
         while not all(map(self._given.covers, risks)):
-            before, risks = self._confirmed, await removal_risks(self._cluster, self._nodes)
+            before, risks = self._confirmed, await self._risks()
             self._confirmed = await accepted(risks, self._given, before)
             if self._confirmed == before:
                 break
@@ -101,13 +101,16 @@ class _Removal:
             with suppress(NotFound):
                 await send(node, ())
 
+    async def _risks(self) -> Sequence[RiskyChange]:
+        return await Follower().ask(removal_risks, self._cluster, self._nodes)
+
     async def _with_consent(self, write: Callable[[], Awaitable[None]], state: str) -> None:
         is_first = True
 
         async def attempt() -> None:
             nonlocal is_first
             if not is_first:
-                risks = await Follower().ask(removal_risks, self._cluster, self._nodes)
+                risks = await self._risks()
                 self._confirmed = await accepted(risks, self._given, self._confirmed, state)
             is_first = False
             await write()
