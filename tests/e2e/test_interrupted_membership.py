@@ -7,6 +7,7 @@ turn. With one manager and then two, the quorum can spare nobody.
 import asyncio
 import signal
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from enum import Enum, auto
 from unittest.mock import AsyncMock
 
@@ -20,6 +21,7 @@ from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.routes.route import Route, RouteIndex
 from shoal.model.errors import FailedPrecondition, Unavailable
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
+from tests.e2e.mesh_network import nft
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_mesh_membership import await_nodes
 from tests.polling import eventually
@@ -29,6 +31,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.root, needs_ssh_hosts, pytest.mark.t
 CREATION = (api.MESH_HOST_PREPARE, api.MESH_HOST_APPLY, docker.SWARM_INIT)
 JOIN = (api.MESH_HOST_PREPARE, api.MESH_MEMBER_ADD, api.MESH_HOST_APPLY, docker.SWARM_JOIN)
 REMOVAL = (docker.NODE_UPDATE, api.NODE_SET_AVAILABILITY, docker.NODE_REMOVE)
+NO_RAFT = """table ip cut {
+  chain input { type filter hook input priority 0; tcp dport 2384 drop; }
+  chain output { type filter hook output priority 0; tcp dport 2384 drop; }
+}
+"""
 
 
 class Fault(Enum):
@@ -120,3 +127,26 @@ def test_manager_that_leaves_just_after_its_join_gives_up_its_vote() -> None:
         hosts.docker("w1", "swarm", "join", "--token", token, hosts.hosts["m1"]["address"])
         hosts.docker("w1", "swarm", "leave", "--force")
         await_nodes(hosts, "m1", "m1 Ready manager", "w1 Down")
+
+
+def test_managers_join_at_once_and_a_lost_one_is_removed() -> None:
+    """etcd takes one learner at a time, and one that is lost must not keep that place."""
+    with running_mesh(1, 3, bare=True) as hosts:
+        address = hosts.hosts["m1"]["address"]
+        hosts.docker("m1", "swarm", "init", "--advertise-addr", address)
+        token = hosts.docker("m1", "swarm", "join-token", "-q", "manager")
+        join = ("swarm", "join", "--token", token, address)
+        with ThreadPoolExecutor() as pool:
+            nft(hosts.hosts["w3"]["netns"], NO_RAFT)  # so it stays a learner
+            pool.submit(hosts.run, "w3", *join)
+            eventually(lambda: hosts.daemons("w3"), lambda pids: len(pids) > 1)  # its etcd runs
+            hosts.sandbox("kill", "w3")
+            await_nodes(hosts, "m1", "m1 Ready manager", "w3 Down")
+            assert not hosts.run_shoal("m1", "node", "rm", "w3", "--yes").returncode
+            list(pool.map(lambda host: hosts.run(host, *join), ("w1", "w2")))
+        await_nodes(hosts, "m1", "m1 Ready manager", "w1 Ready manager", "w2 Ready manager")
+        hosts.sandbox("kill", "w2")
+        eventually(lambda: hosts.node_state("m1", "w2"), "Down".__eq__)
+        done = hosts.run_shoal("m1", "node", "rm", "w2", "--yes")
+        assert not done.returncode, done.stderr
+        await_nodes(hosts, "m1", "m1 Ready manager", "w1 Ready manager")
