@@ -61,6 +61,7 @@ class SavedCluster(Struct, kw_only=True):
         id: the `key` of its `ClusterIdentity`; empty until it has been created.
         first_key: while `cluster create` is unfinished, the first host's public WireGuard key.
         removed: the IDs of nodes that `node rm` removed; their hosts may join again.
+        removing: by name, the IDs of nodes whose removal `node rm` has sent, without an answer.
         replacements: the IDs of nodes that `node add --replace` has finished.
         learned: the managers that are not in `nodes`, at the addresses that the cluster gave.
         stamp: what the cluster said about its nodes when `learned` was last brought up to date.
@@ -73,6 +74,7 @@ class SavedCluster(Struct, kw_only=True):
     nodes: list[SavedNode] = []
     first_key: str = ""
     removed: list[str] = []
+    removing: dict[str, str] = {}
     replacements: list[str] = []
     learned: list[SavedNode] = []
     stamp: str = ""

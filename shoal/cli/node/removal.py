@@ -131,6 +131,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
                 print(f"Demoting {node.name}.", flush=True)
                 await change_role(cluster, node, "worker")
         await _drain(cluster, nodes, removal, waits=not arguments.force)
+        sent = {node.name: node.id for node in nodes}
+        update_cluster(cluster_id, lambda saved: saved.removing.update(sent))
         await removal.remove()
         for node in nodes:
             update_cluster(cluster_id, partial(forget_node, node.id))
@@ -141,20 +143,17 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _nodes_to_remove(client: Client, names: Sequence[str]) -> list[Node]:
-    """Return the named nodes. One that only the saved cluster still has is forgotten.
-
-    An interrupted command leaves such a node behind.
-    """
+    """Return the named nodes. Forget those that an interrupted command has removed."""
     with suppress(NotFound):
         return await find_nodes(client, names)
     cluster_id = (await swarm_state(client)).cluster.key
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
     present = {text for node in await list_nodes(client) for text in (node.id, node.name)}
     gone = {
-        name: entry.node_id
-        for entry in (saved.nodes if saved else ())
+        name: node_id
+        for hostname, node_id in (saved.removing.items() if saved else ())
         for name in names
-        if name in (entry.name, entry.node_id) and present.isdisjoint((name, entry.node_id))
+        if name in (hostname, node_id) and present.isdisjoint((name, node_id))
     }
     nodes = await find_nodes(client, [name for name in names if name not in gone])
     for name, node_id in gone.items():
@@ -208,4 +207,5 @@ async def _drain(
 
 def forget_node(node_id: str, saved: SavedCluster) -> None:
     saved.nodes = [node for node in saved.nodes if node.node_id != node_id]
+    saved.removing = {name: own for name, own in saved.removing.items() if own != node_id}
     saved.removed.append(node_id)
