@@ -5,7 +5,7 @@ risks again, so one that has appeared or changed since then stops it. A kind in 
 accepts all risks of that kind in advance.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
@@ -37,10 +37,19 @@ def confirmations(operations: Operations, effects: Iterable[str]) -> tuple[str, 
     return _CHECK_EFFECTS, *(risk.id for risk in with_ids(operations, _as_risks(effects)))
 
 
-def require_shown(operations: Operations, call: Call, effects: Iterable[str]) -> None:
-    """Raise if the client has shown a plan that lacks one of these effects."""
-    if _CHECK_EFFECTS in call.texts("confirmed"):
-        require_query_consent(operations, call, _as_risks(effects))
+def require_shown(
+    operations: Operations, call: Call, effects: Iterable[str], in_body: Sequence[str] = ()
+) -> None:
+    """Raise if the client has shown a plan that lacks one of these effects.
+
+    `in_body` are the plan's confirmations, for a request that has its consent there.
+    """
+    confirmed = (*in_body, *call.texts("confirmed"))
+    if _CHECK_EFFECTS in confirmed:
+        with naming_parameters():
+            require_consent(
+                operations.memory, with_ids(operations, _as_risks(effects)), confirmed
+            )
 
 
 def _as_risks(effects: Iterable[str]) -> Iterator[RiskyChange]:

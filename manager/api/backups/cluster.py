@@ -102,7 +102,8 @@ class BackupHandlers:
             losses = await changes.losses_of(request, change)
             if change.dry_run:
                 return self._changed(call, risk, losses=losses)
-            refuse(losses)
+            refuse(() if change.delete_backups else losses)
+            require_shown(self._backend.operations, call, losses, change.confirmations)
             await changes.check_access(request, change)
             await self._store(changes, request, change)
             if change.confirmed and change.credentials.passphrase:
@@ -159,7 +160,13 @@ class BackupHandlers:
         status = backup_status(self._memory, self._now())
         notes += tuple(what_opens_what(self._memory))
         return call.json(
-            ChangedSchedule(status=status, risk=risk, notes=notes, losses=tuple(losses))
+            ChangedSchedule(
+                status=status,
+                risk=risk,
+                notes=notes,
+                losses=tuple(losses),
+                confirmations=confirmations(self._backend.operations, losses),
+            )
         )
 
     @handles(shoal_routes.BACKUP_UNSCHEDULE)

@@ -89,9 +89,12 @@ class VolumeBackupHandlers:
             return relayed
         async with self._storages.open(None) as repositories:
             await repositories.check_passphrase()
-        if not change.delete_backups and (source := self._storages.scheduled()) is not None:
-            losses = Losses(view, self._storages, self._backend.backups.times_at)
-            refuse(await losses.of(pruning, source, self._now()))
+        may_delete_any = change.delete_backups and not change.confirmations
+        if not may_delete_any and (source := self._storages.scheduled()) is not None:
+            reader = Losses(view, self._storages, self._backend.backups.times_at)
+            losses = await reader.of(pruning, source, self._now())
+            refuse(() if change.delete_backups else losses)
+            require_shown(self._operations, call, losses, change.confirmations)
         await self._write(lambda: selection.select_volumes(view, change, self._now()))
         return await self.status(call)
 

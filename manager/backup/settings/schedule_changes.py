@@ -67,8 +67,8 @@ class ScheduleChanges:
         return pruning_of(self._view, destination, request.spec.keep, retention)
 
     async def losses_of(self, request: ScheduleRequest, change: ScheduleChange) -> list[str]:
-        """Describe the backups that a change would delete without consent."""
-        if change.delete_backups:
+        """Describe the backups that a change would delete, unless it may delete any."""
+        if change.delete_backups and not change.confirmations:
             return []
         source = _source(request)
         old = self._replaced_by(source)

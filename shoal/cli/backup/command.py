@@ -4,6 +4,7 @@ import argparse
 import difflib
 import re
 from collections.abc import AsyncIterator
+from functools import partial
 from itertools import pairwise
 
 import msgspec
@@ -23,6 +24,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import Follower, write_rest
 from shoal.cli.client.waiting import reminding
+from shoal.cli.consent import asking_again
 from shoal.cli.help.spellings import other_names
 from shoal.cli.subcommands import add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json
@@ -168,6 +170,10 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
+    return await asking_again(partial(_ask_and_schedule, client, arguments))
+
+
+async def _ask_and_schedule(client: Client, arguments: argparse.Namespace) -> int:
     await volume_schedule.include_by_default(client, arguments)
     selection = await volume_schedule.selection(client, arguments)
     retention = selection.retention if selection is not None else None
@@ -175,7 +181,9 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     with reminding(schedule_change.CHECKING):
         status = await schedule_change.apply(client, change)
     if selection is not None:
-        confirmed = msgspec.structs.replace(selection, delete_backups=change.delete_backups)
+        confirmed = msgspec.structs.replace(
+            selection, delete_backups=change.delete_backups, confirmations=change.confirmations
+        )
         await write_rest(
             lambda: volume_schedule.apply(client, confirmed),
             "The schedule is stored, but its volumes may not be",
@@ -185,6 +193,10 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _select_volumes(client: Client, arguments: argparse.Namespace) -> int:
+    return await asking_again(partial(_ask_and_select_volumes, client, arguments))
+
+
+async def _ask_and_select_volumes(client: Client, arguments: argparse.Namespace) -> int:
     selection = await volume_schedule.selection(client, arguments)
     if selection is not None:
         selection = await schedule_change.confirmed_selection(client, arguments, selection)

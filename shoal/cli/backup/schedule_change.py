@@ -112,7 +112,7 @@ async def confirmed_change(
     )
     planned = await _plan(client, change)
     if await _confirm_losses(change, planned):
-        change = replace(change, delete_backups=True)
+        change = replace(change, delete_backups=True, confirmations=planned.confirmations)
     if planned.risk and not change.confirmed:
         risk, consent = passphrase_risk(planned.risk), consent_of(arguments)
         if consent.covers(risk):  # it may still be a typing error, so the old one stays valid
@@ -128,9 +128,13 @@ async def confirmed_selection(
     client: Client, arguments: argparse.Namespace, selection: VolumeChange
 ) -> VolumeChange:
     """Return a selection with the consent that its retention needs."""
+    if arguments.yes:
+        return replace(selection, delete_backups=True)
     change = ScheduleChange(retention=selection.retention)
-    is_confirmed = arguments.yes or await _confirm_losses(change, await _plan(client, change))
-    return replace(selection, delete_backups=is_confirmed)
+    planned = await _plan(client, change)
+    if not await _confirm_losses(change, planned):
+        return selection
+    return replace(selection, delete_backups=True, confirmations=planned.confirmations)
 
 
 async def _plan(client: Client, change: ScheduleChange) -> ChangedSchedule:

@@ -29,12 +29,14 @@ class VolumeChange(FullJSON, frozen=True, kw_only=True):
         apps: the apps to cover; all, also future ones, if it is empty.
         same_apps: the covered apps stay, whatever `apps` is.
         delete_backups: consent to a retention that deletes more backups than the last one.
+        confirmations: those of a dry run. They limit that consent to its losses.
     """
 
     apps: tuple[str, ...] = ()
     same_apps: bool = False
     retention: RetentionChange = RetentionChange()
     delete_backups: bool = False
+    confirmations: tuple[str, ...] = ()
 
 
 class ScheduleChange(FullJSON, frozen=True, kw_only=True):
@@ -49,6 +51,7 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
         retention: that of volumes. If none are backed up yet, it is only checked.
         no_volumes: stop backing up volumes.
         delete_backups: consent to a retention that deletes more backups than the last one.
+        confirmations: those of a dry run. They limit that consent to its losses.
     """
 
     cron: str | None = None
@@ -62,6 +65,7 @@ class ScheduleChange(FullJSON, frozen=True, kw_only=True):
     retention: RetentionChange | None = None
     no_volumes: bool = False
     delete_backups: bool = False
+    confirmations: tuple[str, ...] = ()
 
 
 class ChangedSchedule(FullJSON, frozen=True, kw_only=True):
@@ -71,9 +75,11 @@ class ChangedSchedule(FullJSON, frozen=True, kw_only=True):
         risk: what confirming this change would do; empty if the passphrase stays.
         notes: which passphrase opens what now.
         losses: in a dry run, the backups that the change deletes only with `delete_backups`.
+        confirmations: for a change that may delete no other backups than these.
     """
 
     status: BackupStatus
     risk: str = ""
     notes: tuple[str, ...] = ()
     losses: tuple[str, ...] = ()
+    confirmations: tuple[str, ...] = ()

@@ -100,6 +100,31 @@ async def with_history(apps) -> Site:
     return Site(apps)
 
 
+@pytest.mark.parametrize("words", ["--volumes", "@daily --volumes"])
+def test_answer_covers_no_backups_that_its_question_has_not_counted(words: str) -> None:
+    @simulated
+    async def run(apps) -> None:
+        site, questions = await with_history(apps), []
+        saved = apps.storage.repositories["shop_data"].saved
+        late = saved.pop("9")
+
+        async def answer(losses, **_) -> None:
+            if len(questions) == 1:
+                raise FailedPrecondition("cancelled")
+            questions.append(losses)
+            saved["9"] = late
+
+        with (
+            patch.object(schedule_change, "confirm_deletion", answer),
+            pytest.raises(FailedPrecondition, match="cancelled"),
+        ):
+            await site.schedule(f"{words} --retention monthly=3", "y")
+        await apps.settle()
+        assert site.old_backups == 29
+
+    run()
+
+
 @simulated
 async def test_retention_survives_turning_off_backups_or_volumes(apps) -> None:
     site = await with_history(apps)

@@ -5,6 +5,7 @@ export interface ChangedSchedule {
   Risk: string;
   Notes: string[];
   Losses: string[];
+  Confirmations: string[];
 }
 
 export interface BackupStatus {
@@ -60,6 +61,7 @@ export interface ScheduleChange {
   Retention: RetentionChange | null;
   NoVolumes: boolean;
   DeleteBackups: boolean;
+  Confirmations: string[];
 }
 
 export interface Credentials {
@@ -81,4 +83,5 @@ export interface VolumeChange {
   SameApps: boolean;
   Retention: RetentionChange;
   DeleteBackups: boolean;
+  Confirmations: string[];
 }

@@ -5,4 +5,5 @@ export interface TakeOverStatus {
   BackupTakenAt: string | null;
   Paused: string[];
   Warnings: string[];
+  Confirmations: string[];
 }

@@ -1,6 +1,7 @@
 // The backup schedule of the cluster, and the last backup of every volume.
 import { useState } from "preact/hooks";
-import { call, post, remove } from "@/api/client";
+import { post, remove } from "@/api/client";
+import { callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { ChangedSchedule, ScheduleChange, VolumeChange } from "@/api/wire/api.schedule_changes";
@@ -73,13 +74,13 @@ const changeSchedule = (change: Partial<ScheduleChange>) =>
 
 const planOf = (change: Partial<ScheduleChange>) => changeSchedule({ ...change, DryRun: true });
 
-/** Returns whether a change deletes more backups than before. Fails unless the user agrees to that. */
-function confirmLosses(plan: ChangedSchedule): boolean {
+/** Returns the consent to the backups that a change deletes. Fails unless the user agrees to that. */
+function confirmLosses(plan: ChangedSchedule) {
   const losses = plan.Losses;
   const lines = ["This deletes for good:", ...losses.map((loss) => `- ${loss}`), "Delete them?"];
   if (losses.length && !confirm(asPlainText(lines.join("\n"))))
     throw new Error("Cancelled. Nothing was changed.");
-  return losses.length > 0;
+  return { DeleteBackups: losses.length > 0, Confirmations: plan.Confirmations };
 }
 
 interface Selection {
@@ -93,11 +94,11 @@ async function selectVolumes(fields: FormData): Promise<unknown> {
   const changed = Object.entries(changedTexts(fields, retention ?? {}, PERIODS));
   const Retention = Object.fromEntries(changed.map(([period, count]) => [period, Number(count)]));
   const Apps = selection ? changedApps(fields, selection.Apps) : chosenApps(fields);
-  return call("PUT", VOLUMES, {
+  return callAsking("PUT", VOLUMES, {
     Apps,
     SameApps: !Apps,
     Retention,
-    DeleteBackups: confirmLosses(await planOf({ Retention })),
+    ...confirmLosses(await planOf({ Retention })),
   } satisfies Partial<VolumeChange>);
 }
 
@@ -129,12 +130,12 @@ function Schedule({ status, selection, reload }: ScheduleProps) {
     if (fields.get("Passphrase") !== fields.get("Again")) throw new Error("The two passphrases differ.");
     const change = scheduleChangeOf(fields);
     const plan = await planOf(change);
-    const DeleteBackups = confirmLosses(plan);
+    const consent = confirmLosses(plan);
     if (plan.Risk && !confirm(`${asPlainText(sentence(plan.Risk))}\nChange the passphrase?`))
       throw new Error("Cancelled. Nothing was changed.");
-    await changeSchedule({ ...change, DeleteBackups, Confirmed: Boolean(plan.Risk) });
+    await callAsking("POST", `${SCHEDULE}/change`, { ...change, ...consent, Confirmed: Boolean(plan.Risk) });
     if (fields.has("Volumes"))
-      await call("PUT", VOLUMES, { DeleteBackups }).catch((error) => {
+      await callAsking("PUT", VOLUMES, consent).catch((error) => {
         throw new Error(`The schedule was saved, but it covers no volumes: ${messageOf(error)}`);
       });
     reload();
