@@ -15,6 +15,16 @@ HOME = "/var/lib/postgresql"
 OLD_PGDATA = f"{HOME}/data"
 """Of the official images up to 17."""
 ALPINE = "Alpine"
+TAG_SUFFIXES = {
+    ALPINE: "alpine",
+    "Debian 9": "stretch",
+    "Debian 10": "buster",
+    "Debian 11": "bullseye",
+    "Debian 12": "bookworm",
+    "Debian 13": "trixie",
+    "Debian 14": "forky",
+}
+"""How the tags of PostgreSQL's official images name their bases."""
 AUTO_UPGRADE = "MARIADB_AUTO_UPGRADE"
 _ENTRYPOINTS = (
     "/usr/local/bin/docker-entrypoint.sh",
@@ -79,6 +89,7 @@ class Server(Struct, frozen=True, kw_only=True):
         may_redirect: the directory may only hold settings, which name another one.
         upgrades: the image converts the files of earlier versions.
         system: the distribution whose C library sorts PostgreSQL's text; empty if unknown.
+        is_read: the image's configuration was read. Otherwise only its name and tag count.
     """
 
     product: Product
@@ -91,6 +102,7 @@ class Server(Struct, frozen=True, kw_only=True):
     may_redirect: bool = False
     upgrades: bool = False
     system: str = ""
+    is_read: bool = True
 
     @property
     def series(self) -> str:
@@ -161,7 +173,8 @@ def server_of(container: ContainerSpec, image: ImageLaunch | None) -> Server | N
         is_chosen=directory != default,
         may_redirect=directory == given,
         upgrades=upgrades,
-        system=_system(env),
+        system=_system(env) if image else _system_in_tag(tag),
+        is_read=image is not None,
     )
 
 
@@ -207,6 +220,10 @@ def _system(env: Mapping[str, str]) -> str:
     if found := re.search(r"pgdg([89]|\d\d)0?\+", env.get("PG_VERSION", "")):
         return f"Debian {found[1]}"
     return ALPINE if "PG_SHA256" in env else ""
+
+
+def _system_in_tag(tag: str) -> str:
+    return next((system for system, suffix in TAG_SUFFIXES.items() if suffix in tag), "")
 
 
 def _version(text: str) -> str:

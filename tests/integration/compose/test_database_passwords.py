@@ -116,15 +116,14 @@ async def test_new_volume_gets_no_warning_and_renamed_service_does(app: Settings
 
 
 @with_app
-async def test_deploy_from_git_gets_a_warning_and_no_risk(app: SettingsApp) -> None:
+async def test_deploy_from_git_has_the_same_risk(app: SettingsApp) -> None:
     await app.deploy(database("POSTGRES_PASSWORD: a"))
     project = await app.load({"compose.yaml": database("POSTGRES_PASSWORD: b")})
     intent = await app.deployer.project("shop", DeployRequest(document=project.document))
     pipeline = Pipeline(app.operations, app.clock, app.cluster.answer)
-    assert (await pipeline.plan(intent)).plan.risks
-    plan = (await pipeline.plan(replace(intent, is_from_git=True))).plan
-    assert not plan.risks
-    assert any(KEEPS in warning for warning in plan.warnings)
+    (risk,) = (await pipeline.plan(replace(intent, is_from_git=True))).plan.risks
+    assert risk.kind == "database-password"
+    assert KEEPS in risk.message
 
 
 @pytest.mark.parametrize(

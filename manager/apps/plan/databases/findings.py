@@ -61,12 +61,10 @@ class Effect(Enum):
 
     Attributes:
         RISK: a confirmation.
-        FOLLOW_UP: a command afterwards. So it is a risk for a schedule, which nobody watches.
         CONVERSION: nothing, because the user chose an image or setting that converts the files.
     """
 
     RISK = auto()
-    FOLLOW_UP = auto()
     CONVERSION = auto()
 
 

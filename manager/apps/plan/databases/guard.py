@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from manager.apps.intents.kinds import ChangeValues, Deploy, Intent, Rollback, UpdateImages
 from manager.apps.plan.databases import wording
-from manager.apps.plan.databases.findings import Effect, Findings, Transition
+from manager.apps.plan.databases.findings import Effect, Findings
 from manager.apps.plan.planner import DeployPlan
 from manager.state.lifecycle.restores import is_being_restored, running_restore
 from manager.state.view import View
@@ -52,7 +52,7 @@ def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> De
         risk = service_risk(
             RiskKind.DATABASE_VERSION, specs[transition.service], transition.text
         )
-        if _is_risky(transition, intent):
+        if transition.effect is Effect.RISK:
             risks.append(risk)
         else:
             warnings.append(risk.message)
@@ -62,12 +62,6 @@ def guarded(view: View, plan: DeployPlan, intent: Intent, found: Findings) -> De
         risks=(*plan.risks, *dict.fromkeys(r for r in risks if r.service not in overridden)),
         warnings=tuple(dict.fromkeys(warnings)),
     )
-
-
-def _is_risky(transition: Transition, intent: Intent) -> bool:
-    if transition.effect is Effect.FOLLOW_UP:
-        return isinstance(intent, UpdateImages) and intent.is_scheduled
-    return transition.effect is Effect.RISK
 
 
 def _awaited_volumes(view: View, app: str) -> set[str]:

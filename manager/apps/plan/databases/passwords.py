@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from manager.apps.history.removed_images import removed_app
-from manager.apps.intents.kinds import Intent, Restore, UpdateImages
+from manager.apps.intents.kinds import Intent, Restore
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.password_risks import (
@@ -22,7 +22,7 @@ from shoal.model.volumes.local_volumes import may_be_same
 def with_password_risks(
     view: Tables, sealer: Sealer, intent: Intent, plan: DeployPlan
 ) -> DeployPlan:
-    """Add the risks. They are only warnings if nobody is there to confirm them."""
+    """Add the risks, also those of a new service on the data of a removed app."""
     changed = [
         step for step in plan.services if step.action not in (Action.KEEP, Action.REMOVE)
     ]
@@ -50,8 +50,6 @@ def with_password_risks(
             risks += dict.fromkeys(
                 removed_password_risks(view, after, sealer, step.spec, known)
             )
-    if intent.is_from_git or (isinstance(intent, UpdateImages) and intent.is_scheduled):
-        return replace(plan, warnings=(*plan.warnings, *(risk.message for risk in risks)))
     return replace(plan, risks=(*plan.risks, *risks))
 
 

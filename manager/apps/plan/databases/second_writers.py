@@ -84,13 +84,13 @@ def second_writer_risks(
 def _writers(spec: ServiceSpec, on_nodes: _Options | None = None) -> Iterator[_Writer]:
     mounts = {posixpath.normpath(mount.target): mount for mount in mounts_in(spec)}
     for path, storage in data_mounts(spec).items():
-        declared = _place(_options(mounts[path]), storage)
+        declared = _place(driver_options(mounts[path]), storage)
         found = on_nodes.get(storage.source) if on_nodes and declared.kind == "volume" else None
         place = _place(found, storage) if found else declared
         yield _Writer(spec, path, storage, place, declared)
 
 
-def _options(mount: Mount) -> Mapping[str, str]:
+def driver_options(mount: Mount) -> Mapping[str, str]:
     driver = mount.volume_options.driver_config if mount.volume_options else None
     return driver.options if driver is not None else {}
 

@@ -9,7 +9,11 @@ from manager.apps.plan.databases.comparison import Comparison, Versions
 from manager.apps.plan.databases.evidence import Evidence
 from manager.apps.plan.databases.findings import Findings, Mismatch, Transition
 from manager.apps.plan.databases.sites import Layout, Site, data_targets, sites_of
-from manager.apps.plan.databases.transitions import postgres_transition, series_transition
+from manager.apps.plan.databases.transitions import (
+    postgres_transition,
+    series_transition,
+    unread_transition,
+)
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
@@ -18,21 +22,22 @@ from manager.operations.image_logins import caller_logins
 from manager.operations.operations import Operations
 from manager.state.database_servers import (
     Product,
-    Server,
     launch_settings,
     may_be_postgres,
     server_of,
 )
-from manager.state.view import View, adopted_volumes
+from manager.state.view import View, adopted_volumes, is_lost
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.aio.concurrent import run_all
+from shoal.model.api.node_checks.image_launch import ImageLaunch
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
 from shoal.model.volumes.data_mounts import data_mounts
 
 
@@ -100,16 +105,24 @@ class _Survey:
     ) -> Mismatch | RiskyChange | Transition | None:
         # The node has the old image, so other programs cost no request to a registry.
         old_login = self._login(step, step.before.spec) if step.before else ""
-        old = await self._server(site, site.old, old_login) if site.old else None
-        if old is None and not may_be_postgres(site.new.container):
+        old_image = await self._image(site, site.old, old_login) if site.old else None
+        old = server_of(site.old.container, old_image) if site.old else None
+        is_old_unread = old_image is None and self._has_run(step, site)
+        if old is None and not (is_old_unread or may_be_postgres(site.new.container)):
             return None
-        if (new := await self._server(site, site.new, self._login(step, step.spec))) is None:
-            return None
-        comparison = Comparison(step.spec.name, site, old, new)
-        if new.product is Product.POSTGRES:
-            found = await self._of_postgres(step, comparison)
-        else:
-            found = series_transition(step.spec, comparison, is_rollback=is_rollback)
+        new_image = await self._image(site, site.new, self._login(step, step.spec))
+        new = server_of(site.new.container, new_image)
+        found: Mismatch | Transition | str | None = None
+        if new is not None:
+            comparison = Comparison(step.spec.name, site, old, new)
+            if new.product is Product.POSTGRES:
+                found = await self._of_postgres(step, comparison)
+            else:
+                found = series_transition(step.spec, comparison, is_rollback=is_rollback)
+        if not found and new_image is None:
+            found = unread_transition(step.spec.name, site, old, new, is_new_read=False)
+        if not found and is_old_unread:
+            found = unread_transition(step.spec.name, site, old, new, is_new_read=True)
         if isinstance(found, Mismatch):
             return found
         if not found or not is_on(step.spec.labels, PIN_VOLUMES, default=True):
@@ -118,9 +131,18 @@ class _Survey:
             return found
         return service_risk(RiskKind.DATABASE_VERSION, step.spec, found)
 
-    async def _server(self, site: Site, layout: Layout, login: str) -> Server | None:
-        image = await self._evidence.image(site.node, layout.container.image, login)
-        return server_of(layout.container, image)
+    async def _image(self, site: Site, layout: Layout, login: str) -> ImageLaunch | None:
+        return await self._evidence.image(site.node, layout.container.image, login)
+
+    def _has_run(self, step: ServiceStep, site: Site) -> bool:
+        """Whether the old image may have used the files. One that was never pulled has not."""
+        if step.before is None:
+            return False
+        return is_lost(site.node) or any(
+            task.status.state in (TaskState.RUNNING, TaskState.SHUTDOWN)
+            and image_of(task.service_spec) == image_of(step.before.spec)
+            for task in self._view.tasks_of_service(step.before.id)
+        )
 
     def _login(self, step: ServiceStep, spec: ServiceSpec) -> str:
         """Return the login for a step's old or new image; none goes to another registry."""

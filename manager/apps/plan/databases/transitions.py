@@ -2,7 +2,8 @@
 
 from manager.apps.plan.databases.comparison import Comparison, Versions
 from manager.apps.plan.databases.findings import Effect, Transition
-from manager.state.database_servers import ALPINE, AUTO_UPGRADE, Product, Server
+from manager.apps.plan.databases.sites import Site
+from manager.state.database_servers import AUTO_UPGRADE, TAG_SUFFIXES, Product, Server
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.spec.service import ServiceSpec
 
@@ -57,14 +58,48 @@ def postgres_transition(
         return _conversion(spec, comparison, major)  # pgautoupgrade also rebuilds the indexes
     if old is None or not (old.system and new.system) or old.system == new.system:
         return None
+    keep = f"Keep an image of {old.system}"
+    if suffix := TAG_SUFFIXES.get(old.system):
+        keep += f" (of the official image, a tag that ends in -{suffix})"
     text = (
         f"PostgreSQL goes from {old.system} to {new.system}, which may sort text differently."
-        " Queries can then miss rows, and unique indexes can accept duplicates. Keep an image"
-        f" of {old.system}, or rebuild the indexes right after the change, which blocks writes:"
+        " Queries can then miss rows, and unique indexes can accept duplicates."
+        f" {keep}, or rebuild the indexes right after the change, which blocks writes:"
         f" `shoal exec {app_of(spec.labels)}/{short_name(spec)} sh -c '{_reindex(new)}'`"
     )
-    effect = Effect.RISK if ALPINE in (old.system, new.system) else Effect.FOLLOW_UP
-    return _transition(comparison, effect, text)
+    return _transition(comparison, Effect.RISK, text)
+
+
+def unread_transition(
+    service: str, site: Site, old: Server | None, new: Server | None, *, is_new_read: bool
+) -> Transition | None:
+    """Return the risk of another image for a database, if one of the two could not be read.
+
+    `old` and `new` may come from the tags alone, which can tell enough.
+    """
+    unread, other = (old, new) if is_new_read else (new, old)
+    known, before = unread or other, site.old
+    if known is None or not known.is_started or before is None:
+        return None
+    adopted = {place.source for place in site.new.adopted.values()}
+    kept = (before.sources & site.new.sources) | adopted
+    if not kept or before.container.image == site.new.container.image:
+        return None
+    if unread is not None and _tells_enough(unread, other):
+        return None
+    text = (
+        f"Shoal could not read the {'running' if is_new_read else 'new'} image, so it cannot"
+        f" tell whether the new one suits the files of {known.product}. Try again when node"
+        f" {site.node.hostname} and the registry respond, or back up the data first"
+    )
+    return Transition(service=service, sources=frozenset(kept), effect=Effect.RISK, text=text)
+
+
+def _tells_enough(of_tag: Server, other: Server | None) -> bool:
+    if of_tag.product is not Product.POSTGRES:
+        return "." in of_tag.version
+    has_unknown_base = other is not None and other.is_read and not other.system
+    return bool(of_tag.version and (of_tag.system or has_unknown_base))
 
 
 def _reindex(server: Server) -> str:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer
 from manager.apps.intents.kinds import DataSwap
+from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.automation.scheduled_updates import controller
 from shoal.model.api.apps.deploys import DeployRequest, RollbackRequest
 from shoal.model.api.node_checks.image_launch import ImageLaunch
@@ -103,13 +104,43 @@ async def test_postgres_between_alpine_and_debian_is_risky(shop):
 
 
 @simulated
-async def test_postgres_on_another_debian_gets_the_advice_to_reindex(shop):
+async def test_postgres_on_another_debian_is_risky(shop):
     shop.databases.images |= SYSTEMS
     await running(shop, db("pg:early-bookworm"))
     assert "reindexdb" not in await said(shop, db("pg:bookworm"))
-    advice = await said(shop, db("pg:trixie"))
-    assert "from Debian 12 to Debian 13" in advice
-    assert "`shoal exec shop/db sh -c" in advice
+    with pytest.raises(UnconfirmedRisks, match="from Debian 12 to Debian 13") as stop:
+        await shop.deploy(db("pg:trixie"), confirmed=())
+    (risk,) = stop.value.risks
+    assert risk.kind == "database-version"
+    assert "a tag that ends in -bookworm" in risk.message
+    assert "`shoal exec shop/db sh -c" in risk.message
+    assert shop.images() == {"db": "pg:early-bookworm"}
+
+
+@simulated
+async def test_postgres_image_that_cannot_be_read_is_risky_unless_its_tag_tells(shop):
+    shop.databases.images |= SYSTEMS
+    await running(shop, db("pg:bookworm"))
+    for image in ("postgres:16.11", "own:2"):
+        (risk,) = await shop.risks(db(image))
+        assert "could not read the new image" in risk
+    assert not await shop.risks(db("postgres:16.11-bookworm"))
+    (risk,) = await shop.risks(db("postgres:16.11-trixie"))
+    assert "from Debian 12 to Debian 13" in risk
+    del shop.databases.images["pg:bookworm"]
+    (risk,) = await shop.risks(db("pg:trixie"))
+    assert "could not read the running image" in risk
+
+
+@simulated
+async def test_other_database_image_that_cannot_be_read_is_risky_unless_its_tag_tells(shop):
+    shop.databases.images["own:1"] = mariadb("11.4.2")
+    await shop.deploy(db("own:1", MYSQL))
+    for image in ("own:2", "mariadb:latest", "mariadb:11"):
+        (risk,) = await shop.risks(db(image, MYSQL))
+        assert "could not read the new image" in risk
+    assert not await shop.risks(db("mariadb:11.4", MYSQL))
+    assert not await shop.risks(db("own:1", MYSQL, command=["--verbose"]))
 
 
 @simulated

@@ -245,10 +245,11 @@ async def test_change_of_major_without_evidence_is_risky(shop):
     shop.databases.images.clear()
     assert "only the tag" in (await shop.risks(db("timescale/timescaledb:2.17.0-pg17")))[0]
     assert "cannot tell which version" in (await shop.risks(db("postgres:alpine")))[0]
-    assert not await shop.risks(db("postgres:16.4-alpine"))
+    assert "could not read the running" in (await shop.risks(db("postgres:16.4-alpine")))[0]
     shop.databases.files["shop_data"] = None
     (risk,) = await shop.unconfirmed_risks(db(17), confirmed=())
     assert "seems to go from PostgreSQL 16 to PostgreSQL 17" in risk.message
+    await shop.deploy(db("postgres:16.3-alpine"))
     assert not await shop.risks(db("postgres:16.4-alpine"))
     assert not await shop.risks(db("pgautoupgrade/pgautoupgrade:17-alpine"))
 
@@ -298,10 +299,15 @@ async def test_downgrade_of_other_databases_is_risky(shop):
         )
     for at, old, older, harmless in (
         ("/var/lib/mysql", "mariadb:latest", "mariadb:lts", "mariadb:11.4.10"),
-        ("/var/lib/mysql", "mysql:8.4", "mysql:8.0.36", "mysql:8"),
+        ("/var/lib/mysql", "mysql:8.4", "mysql:8.0.36", "mysql:8.4.3"),
         ("/var/lib/mysql", "mysql:5.7", "mariadb:10.1", "mysql:5.7.44"),
         ("/data/db", "mongo:8.0", "mongo:7-jammy", "mongo:8.0.2"),
-        ("/bitnami/mongodb", "bitnami/mongodb:8.0", "bitnami/mongodb:7.0", "bitnami/mongodb:8"),
+        (
+            "/bitnami/mongodb",
+            "bitnami/mongodb:8.0",
+            "bitnami/mongodb:7.0",
+            "bitnami/mongodb:8.0.4",
+        ),
     ):
         await shop.deploy(db(old, at))
         (risk,) = await shop.risks(db(older, at))

@@ -133,6 +133,11 @@ async def test_external_volumes_on_one_share_are_compared(shop) -> None:
     for document in (on_external("copy", deploy=on("m2")), with_volume(SHARE, db=server())):
         assert "which service old_db outside this app" in await refusal(shop, document)
     assert not await shop.risks(on_external("own"))
+    live = shop.volume_options.pop("live")  # its node no longer answers
+    for document in (on_external("own"), with_volume(SHARE, db=server())):
+        assert "the nodes with these volumes respond: live" in await refusal(shop, document)
+    assert not await shop.risks(with_volume({}, db=server()))
+    shop.volume_options["live"] = live
     await shop.deploy(on_external("copy"))
     more = on_external("copy", user="7")
     more["services"]["web"] = {"image": "web", "volumes": [mount("/srv/uploads")]}
