@@ -27,7 +27,7 @@ from agent.volumes.local_driver import Volumes
 from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.clock import Clock, monotonic
 from shoal.model.api.host_usage import SEARCH_SECONDS
-from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import ClusterError
 from shoal.model.ids import TaskID
@@ -258,7 +258,7 @@ class DataWatch:
 
 def _is_of_app(container: Container) -> bool:
     labels = container.record.config.labels
-    return bool(app_of(labels)) and not is_temporary(labels)
+    return bool(app_of(labels)) and not is_one_off(labels)
 
 
 def _encodable(data: FoundData) -> FoundData:

@@ -14,10 +14,9 @@ from manager.apps.api_views.canaries import (
     with_traffic,
 )
 from manager.apps.commands.canary_decisions import CanaryDecider
-from manager.apps.plan.container_data import promotion_risks
+from manager.apps.plan.container_data import abort_risks, promotion_risks
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
 from manager.apps.rollout.following import Follower
-from manager.apps.services.service_risks import canary_risks
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
@@ -61,9 +60,11 @@ class CanaryHandlers:
 
     @handles(shoal_routes.CANARY_ABORT)
     async def abort(self, call: Call) -> web.StreamResponse:
-        await self._backend.operations.barrier.wait()
-        # It waits neither for counts nor for nodes. A candidate that migrates has no visitors.
-        risks = canary_risks(self._backend.operations.memory, call.parts["app"])
+        backend = self._backend
+        await backend.operations.barrier.wait()
+        view, app = backend.operations.memory, call.parts["app"]
+        risks = await abort_risks(view, app, backend.ask_agent)
+        # It is urgent, so it does not wait for counts.
         return await self._decide(call, CanaryDecider.abort, 0, risks)
 
     async def _decide(

@@ -46,8 +46,7 @@ class LifecycleHandlers:
         request = await call.body(LifecycleRequest)
         selection = await self._selection(call, request)
         # Stopping any service ends the app's rollout, and with it each canary.
-        canaries = canary_risks(self._operations.memory, call.parts["app"])
-        risks = await self._risks(call, request, more=canaries)
+        risks = await self._risks(call, request, ends_canaries=True)
         work = Stop(self._operations, self._clock, *selection)
         return await self._run(call, work, risks, request.confirmed)
 
@@ -136,13 +135,17 @@ class LifecycleHandlers:
         call: Call,
         request: LifecycleRequest,
         followers: Iterable[str] = (),
-        more: Iterable[RiskyChange] = (),
+        *,
+        ends_canaries: bool = False,
     ) -> tuple[RiskyChange, ...]:
         """Return the risks of ending the tasks of the request's services."""
         view, app = self._operations.memory, call.parts["app"]
         named = named_services(view, app, request.services).values()
         others = filter(None, map(view.service_named, sorted(followers)))
-        found = await restart_risks(view, (*named, *others), self._ask)
+        more = canary_risks(view, app) if ends_canaries else ()
+        found = await restart_risks(
+            view, (*named, *others), self._ask, ends_canaries=ends_canaries
+        )
         return identified(self._operations.sealer, app, dict.fromkeys((*more, *found)))
 
     async def _run(

@@ -74,6 +74,7 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
         origin=request.origin or origin_of(request.written),
         ignored_overrides=request.ignored_overrides,
         overridden=frozenset(request.overridden),
+        cut_variables=frozenset(request.cut_variables),
         sensitive_files=request.sensitive_files,
         commit=request.commit,
         confirmed=request.confirmed,

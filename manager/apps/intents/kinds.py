@@ -96,7 +96,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
         resolved_tags: services whose image tag was just resolved to a digest.
         stale_tags: the tags that it does not follow, although no `pull_policy` says so.
         pull: as in `DeployRequest`.
-        ignored_overrides, overridden, sensitive_files: as in `DeployRequest`.
+        ignored_overrides, overridden, cut_variables, sensitive_files: as in `DeployRequest`.
         newly_served: the `sensitive_files` that the app does not serve yet.
         previous_origin: the project that the app was last deployed from.
         moved_from: the apps with the same Compose files, whose folders the client lacks.
@@ -120,6 +120,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     origin: ProjectOrigin | None = None
     ignored_overrides: tuple[str, ...] = ()
     overridden: frozenset[str] = frozenset()
+    cut_variables: frozenset[str] = frozenset()
     sensitive_files: tuple[str, ...] | None = None
     newly_served: tuple[str, ...] = ()
     previous_origin: ProjectOrigin | None = None

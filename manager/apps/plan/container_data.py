@@ -1,51 +1,55 @@
-"""Asks nodes which data outside volumes a command would lose, before it ends containers."""
+"""Finds the data outside volumes that a command would lose, before it ends containers."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from urllib.parse import urlencode
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from shlex import join
 
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.agents.node_queries import AskAgent
+from manager.apps.intents.kinds import Intent, Scale
+from manager.apps.plan.canary.candidate import replicas_for_share
+from manager.apps.plan.container_search import Search, search_containers
 from manager.apps.plan.kept_data import by_service, lost_data
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.drain_risks import left_snapshots
-from manager.apps.services.service_risks import stop_risks
+from manager.apps.services.service_risks import canary_risks, stop_risks
 from manager.state.lifecycle import container_data as rule
-from manager.state.lifecycle.kept_files import holders, stored_paths
 from manager.state.sidecars import linked_services
-from manager.state.view import View, is_lost
+from manager.state.view import View
 from manager.store.memory import Memory
-from shoal.common.aio.concurrent import run_all
-from shoal.model.api.host_usage import SEARCH_SECONDS, HostUsage
-from shoal.model.api.routes.shoal_routes import HOST_USAGE
+from shoal.model.apps.lifecycle import origin_name
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
-from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.autoscaling.settings import most_replicas
-from shoal.model.canary.records import Canary, CanaryPhase
-from shoal.model.ids import NodeID, ServiceID
-from shoal.model.objects import Service, Task
+from shoal.model.canary.records import Canary, CanaryPhase, is_candidate
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
+from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
+from shoal.model.shoal_labels import IGNORE_PATHS, PIN_VOLUMES, UNPIN_PATHS
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState
-from shoal.model.volumes.container_data import ContainerData, FoundData
+from shoal.model.volumes.container_data import FoundData
 
-_SECONDS = SEARCH_SECONDS + 1
+_NAMED = 5
+_EXPENDABLE = (IGNORE_PATHS, UNPIN_PATHS, PIN_VOLUMES)
+
+_Found = Mapping[str, Sequence[FoundData]]
+_Wording = Callable[[View, ServiceSpec, Sequence[FoundData]], str]
 
 
 async def restart_risks(
-    view: Memory, named: Iterable[Service], ask: AskAgent
+    view: Memory, named: Iterable[Service], ask: AskAgent, *, ends_canaries: bool = False
 ) -> tuple[RiskyChange, ...]:
     """Return the risks of stopping or restarting services, and so their sidecars."""
     ending = [
         service for owner in named for service in (owner, *view.sidecars_of(owner.spec.name))
     ]
     specs: dict[str, ServiceSpec] = {service.id: service.spec for service in ending}
-    found = await lost_data(view, await _containers(view, specs, ask), specs)
-    lost = (
-        _risk(spec, _replacement(view, spec, found[key]))
-        for key, spec in specs.items()
-        if key in found
-    )
+    candidates = _candidates_ended_with(view, ending, always=ends_canaries)
+    search = await search_containers(view, specs | candidates, ask)
+    found = await lost_data(view, search.containers, specs)
+    lost = _risks(view, specs | candidates, found, search, _replacement)
     return (*stop_risks(view, ending), *lost)
 
 
@@ -55,64 +59,65 @@ async def deletion_risks(
     """Return the risks of the containers that scaling a service deletes."""
     if most_replicas(scaled) >= most_replicas(service.spec):
         return ()
-    found = await _data_at_risk(view, {service.id: service.spec}, ask)
-    return tuple(
-        _risk(service.spec, _removal(view, service.spec, own)) for own in found.values()
-    )
+    specs = {service.id: service.spec, **_shrinking_candidate(view, service, scaled)}
+    return tuple(await _ending_risks(view, specs, ask, _removal))
 
 
 async def removal_risks(view: View, service: Service, ask: AskAgent) -> list[RiskyChange]:
     """Return the risks of removing one service's containers for good."""
-    found = await _data_at_risk(view, {service.id: service.spec}, ask)
-    lost = (_risk(service.spec, _deletion(view, service.spec, own)) for own in found.values())
-    return [*stop_risks(view, [service]), *lost]
+    specs = {service.id: service.spec, **_candidates_ended_with(view, [service])}
+    return [*stop_risks(view, [service]), *await _ending_risks(view, specs, ask, _deletion)]
 
 
 async def promotion_risks(view: View, app: str, ask: AskAgent) -> list[RiskyChange]:
-    """Return the risks of replacing the old version's containers. The new labels count."""
+    """Return the risks of ending the old version and its canaries. The new labels count."""
     specs: dict[str, ServiceSpec] = {}
     for service in view.services_of_app(app):
         canary = view.keyed(Canary, service.id)
         if canary is not None and canary.phase is CanaryPhase.SERVING:
-            version = view.keyed(AppVersion, f"{app}/{canary.app_version}")
-            new = version.services.get(service.spec.name) if version else None
-            specs[service.id] = replace(service.spec, labels=(new or service.spec).labels)
-    found = await _data_at_risk(view, specs, ask)
-    return [
-        _risk(specs[key], _replacement(view, specs[key], own)) for key, own in found.items()
-    ]
+            new = _spec_of(view, canary, service)
+            specs[service.id] = replace(service.spec, labels=new.labels)
+    candidates = _candidates(view, app) if specs else {}
+    return await _ending_risks(view, specs | candidates, ask, _replacement)
+
+
+async def abort_risks(view: View, app: str, ask: AskAgent) -> list[RiskyChange]:
+    """Return the risks of removing the canaries. It is urgent, so no node is asked twice."""
+    specs = _candidates(view, app)
+    search = await search_containers(view, specs, ask, patience=0)
+    lost = _risks(view, specs, by_service(search.containers), search, _deletion)
+    return [*canary_risks(view, app), *lost]
 
 
 async def has_data_now(view: View, service: Service, ask: AskAgent) -> bool:
-    """Whether a new search finds data. The one in a node's report may be an hour old."""
-    members = (service, *linked_services(view, service.spec))
-    return bool(await _data_at_risk(view, {s.id: s.spec for s in members}, ask))
+    """Whether a new search finds data, or fails. That of a node's report may be an hour old."""
+    specs: dict[str, ServiceSpec] = {
+        member.id: member.spec for member in (service, *linked_services(view, service.spec))
+    }
+    search = await search_containers(view, specs, ask, patience=0)
+    return bool(by_service(search.containers) or search.silent)
 
 
 async def removal_warnings(view: View, app: str, ask: AskAgent) -> tuple[str, ...]:
     """Return a warning for each service whose data is deleted with its containers."""
     specs: dict[str, ServiceSpec] = {s.id: s.spec for s in view.services_of_app(app)}
-    found = await _data_at_risk(view, specs, ask)
-    return tuple(
-        sorted(
-            _risk(specs[key], _deletion(view, specs[key], own)).message
-            for key, own in found.items()
-        )
-    )
+    risks = await _ending_risks(view, specs | _candidates(view, app), ask, _deletion)
+    return tuple(sorted(risk.message for risk in risks))
 
 
 async def node_data_risks(view: View, node: NodeID, ask: AskAgent) -> tuple[RiskyChange, ...]:
     """Return the risks of draining a node. It has several apps, so they give full names."""
     services = (view.service(task.service_id) for task in view.tasks_of_node(node))
     specs: dict[str, ServiceSpec] = {s.id: s.spec for s in services if s is not None}
-    reports = await _containers(view, specs, ask, only_on=node)
-    found = by_service(reports)
+    search = await search_containers(view, specs, ask, only_on=node)
+    found = by_service(search.containers)
     texts = {
-        (specs[key].name, _replacement(view, specs[key], own)) for key, own in found.items()
+        (specs[key].name, text)
+        for key, text in _texts(view, specs, found, search, _replacement)
     }
     texts.update(
         (specs[data.service].name, text)
-        for data in reports
+        for data in search.containers
         for text in left_snapshots(view, node, data)
     )
     return tuple(
@@ -124,7 +129,7 @@ async def node_data_risks(view: View, node: NodeID, ask: AskAgent) -> tuple[Risk
 
 
 async def with_container_data(
-    view: View, memory: Memory, plan: DeployPlan, ask: AskAgent
+    view: View, memory: Memory, intent: Intent, plan: DeployPlan, ask: AskAgent
 ) -> DeployPlan:
     """Add a risk for each service whose data the plan loses. `view` is the plan's copy."""
     steps: dict[str, tuple[ServiceStep, Service]] = {
@@ -137,19 +142,136 @@ async def with_container_data(
         key: replace(before.spec, labels=step.spec.labels)
         for key, (step, before) in steps.items()
     }
-    risks = list(plan.risks)
+    candidates = _candidates_ended_by(view, intent, plan)
     successors = {
         key: step.spec for key, (step, _) in steps.items() if not _deletes_containers(step)
     }
     planned = [step.spec for step in plan.services if step.action is not Action.REMOVE]
-    containers = await _containers(view, specs, ask)
-    for service_id, found in (await lost_data(memory, containers, successors, planned)).items():
-        step, before = steps[service_id]
-        if _deletes_containers(step):
-            risks.append(_risk(step.spec, _removal(view, before.spec, found)))
-        else:
-            risks.append(_risk(step.spec, _replacement(view, step.spec, found)))
-    return replace(plan, risks=tuple(risks))
+    search = await search_containers(memory, specs | candidates, ask)
+    found = await lost_data(memory, search.containers, successors, planned)
+    removed = {key: spec for key, spec in specs.items() if key not in successors}
+    return replace(
+        plan,
+        risks=(
+            *plan.risks,
+            *_risks(view, removed, found, search, _removal),
+            *_risks(view, successors | candidates, found, search, _replacement),
+        ),
+    )
+
+
+def _candidates_ended_by(
+    view: View, intent: Intent, plan: DeployPlan
+) -> dict[str, ServiceSpec]:
+    """A scale only resizes canaries, and a repeated command joins their rollout."""
+    if isinstance(intent, Scale):
+        return {
+            key: spec
+            for step in plan.services
+            if step.before is not None and _deletes_containers(step)
+            for key, spec in _shrinking_candidate(view, step.before, step.spec).items()
+        }
+    app = intent.app.name
+    rollout = view.keyed(AppRollout, app)
+    if rollout is None or not plan.services:
+        return {}
+    if (rollout.app_version, rollout.canary) == (plan.version.number, intent.canary):
+        return {}
+    return _candidates(view, app, {step.spec.name: step.spec for step in plan.services})
+
+
+def _candidates_ended_with(
+    view: View, services: Sequence[Service], *, always: bool = False
+) -> dict[str, ServiceSpec]:
+    """All canaries of an app end together, if one of these services has one."""
+    found: dict[str, ServiceSpec] = {}
+    for app in sorted({app_of(service.spec.labels) for service in services}):
+        candidates = _candidates(view, app)
+        owners = {origin_name(spec.labels) for spec in candidates.values()}
+        if always or any(service.spec.name in owners for service in services):
+            found |= candidates
+    return found
+
+
+def _shrinking_candidate(
+    view: View, service: Service, scaled: ServiceSpec
+) -> dict[str, ServiceSpec]:
+    """Return the service's candidate, if it loses containers with the service."""
+    if (canary := view.keyed(Canary, service.id)) is None or not canary.is_resizable:
+        return {}
+    wanted = 0
+    if most_replicas(scaled):
+        wanted = replicas_for_share(view, replace(service, spec=scaled), canary.planned_share)
+    return {
+        key: spec
+        for key, spec in _candidates(view, canary.app).items()
+        if key == canary.candidate and wanted < most_replicas(spec)
+    }
+
+
+def _candidates(
+    view: View, app: str, planned: Mapping[str, ServiceSpec] | None = None
+) -> dict[str, ServiceSpec]:
+    """Return the candidates that have had visitors, by ID.
+
+    The newest labels of their services say which files are expendable.
+    """
+    found: dict[str, ServiceSpec] = {}
+    for service in view.services_of_app(app):
+        canary = view.keyed(Canary, service.id)
+        if canary and canary.is_routed and (candidate := view.service(canary.candidate)):
+            newest = (planned or {}).get(service.spec.name) or _spec_of(view, canary, service)
+            labels = {n: text for n, text in newest.labels.items() if n in _EXPENDABLE}
+            found[candidate.id] = replace(
+                candidate.spec, labels={**candidate.spec.labels, **labels}
+            )
+    return found
+
+
+def _spec_of(view: View, canary: Canary, service: Service) -> ServiceSpec:
+    """Return the spec that the canary tests."""
+    version = view.keyed(AppVersion, f"{canary.app}/{canary.app_version}")
+    return version.services.get(service.spec.name, service.spec) if version else service.spec
+
+
+async def _ending_risks(
+    view: View, specs: Mapping[str, ServiceSpec], ask: AskAgent, wording: _Wording
+) -> list[RiskyChange]:
+    """Return the risks of ending these services' containers, whose files no task gets."""
+    search = await search_containers(view, specs, ask)
+    return _risks(view, specs, by_service(search.containers), search, wording)
+
+
+def _risks(
+    view: View,
+    specs: Mapping[str, ServiceSpec],
+    found: _Found,
+    search: Search,
+    wording: _Wording,
+) -> list[RiskyChange]:
+    texts = _texts(view, specs, found, search, wording)
+    return [service_risk(RiskKind.OUTSIDE_VOLUMES, specs[key], text) for key, text in texts]
+
+
+def _texts(
+    view: View,
+    specs: Mapping[str, ServiceSpec],
+    found: _Found,
+    search: Search,
+    wording: _Wording,
+) -> Iterator[tuple[str, str]]:
+    """Yield the ID of each service that loses data or may lose some, and what to say."""
+    for key, spec in specs.items():
+        if key in found:
+            describe = _canary if is_candidate(spec.labels) else wording
+            yield key, describe(view, spec, found[key])
+        elif nodes := search.silent.get(key):
+            text = (
+                "Shoal cannot tell whether its containers have data outside their volumes,"
+                f" which would be lost. Try again when {first_names(sorted(nodes), _NAMED)}"
+                " responds, or is down"
+            )
+            yield key, text
 
 
 def _deletes_containers(step: ServiceStep) -> bool:
@@ -160,14 +282,15 @@ def _deletes_containers(step: ServiceStep) -> bool:
     )
 
 
-def _risk(spec: ServiceSpec, text: str) -> RiskyChange:
-    return service_risk(RiskKind.OUTSIDE_VOLUMES, spec, text)
-
-
-def _replacement(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
+def _canary(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
+    del view
+    label = rule.ignoring_label(spec, [data.path for data in found])
+    source = f"{app_of(spec.labels)}/{short_name(spec)}:{found[0].path}"
     return (
-        f"its container has {rule.described(found)} outside its volumes, and a new container"
-        f" starts without those files. {_safe_way(view, spec, found)}"
+        f"this canary has {rule.described(found)} outside its volumes, and those files are"
+        f" deleted with its containers. To keep them, first copy them, as with"
+        f" `{join(('shoal', 'cp', source, '.'))}`. If they may always be lost, add {label} to"
+        " the deploy.labels of its service"
     )
 
 
@@ -175,6 +298,13 @@ def _removal(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
     return (
         f"a container that this change removes has {rule.described(found)} outside its volumes,"
         f" and those files are deleted with it. {_safe_way(view, spec, found)}"
+    )
+
+
+def _replacement(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
+    return (
+        f"its container has {rule.described(found)} outside its volumes, and a new container"
+        f" starts without those files. {_safe_way(view, spec, found)}"
     )
 
 
@@ -191,69 +321,3 @@ def _safe_way(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
         way = f"To keep them, {rule.new_volume_advice(view, spec, found)}"
     label = rule.ignoring_label(spec, [data.path for data in found])
     return f"{way}. If they may always be lost, add {label} to its deploy.labels"
-
-
-async def _data_at_risk(
-    view: View, services: Mapping[str, ServiceSpec], ask: AskAgent
-) -> dict[str, list[FoundData]]:
-    """Return the data of the services' present containers, by service ID."""
-    return by_service(await _containers(view, services, ask))
-
-
-async def _containers(
-    view: View,
-    services: Mapping[str, ServiceSpec],
-    ask: AskAgent,
-    *,
-    only_on: NodeID | None = None,
-) -> list[ContainerData]:
-    """Return the running containers with data, and the ended ones that would pass it on.
-
-    For a node that does not respond, the last status of each task counts.
-    """
-    specs = {key: spec for key, spec in services.items() if rule.is_checked(view, spec)}
-    of_nodes: dict[NodeID, set[str]] = {}
-    for service_id in specs:
-        for node in _nodes_to_ask(view, ServiceID(service_id)):
-            if only_on in (None, node):
-                of_nodes.setdefault(node, set()).add(service_id)
-    queries = NodeQueries(ask, _SECONDS)
-    usages = await run_all(
-        queries.read_or_none(node, _target(asked), HostUsage)
-        for node, asked in of_nodes.items()
-    )
-    answered = {node for node, usage in zip(of_nodes, usages, strict=True) if usage}
-    reports = [data for usage in usages if usage for data in usage.container_data]
-    found = [data for data in reports if data.service in specs and data.ended_at is None]
-    for service in filter(None, (view.service(ServiceID(key)) for key in specs)):
-        found += (
-            _last_report(task, reports)
-            for task in holders(view, service)
-            if task.node_id in of_nodes and (task.ended or task.node_id not in answered)
-        )
-    return [rule.at_risk(specs[data.service], data) for data in found]
-
-
-def _last_report(task: Task, reports: Iterable[ContainerData]) -> ContainerData:
-    container = task.status.container.container_id if task.status.container else ""
-    stored = ContainerData(
-        service=task.service_id,
-        container=container,
-        started_at=task.created_at,
-        ended_at=task.status.timestamp if task.ended else None,
-        found=tuple(FoundData(kind="", path=path, directory="") for path in stored_paths(task)),
-    )
-    return next((data for data in reports if data.container == container), stored)
-
-
-def _nodes_to_ask(view: View, service: ServiceID) -> Iterator[NodeID]:
-    for task in view.tasks_of_service(service):
-        node = view.node(task.node_id) if task.node_id else None
-        runs = not task.ended and task.status.state >= TaskState.STARTING
-        if node is not None and not is_lost(node) and (runs or stored_paths(task)):
-            yield node.id
-
-
-def _target(services: Iterable[str]) -> str:
-    query = urlencode([("service", service) for service in sorted(services)])
-    return f"{HOST_USAGE.path()}?{query}"

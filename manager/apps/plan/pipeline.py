@@ -68,6 +68,7 @@ from manager.apps.plan.steps import Action
 from manager.apps.plan.stop_notices import stop_notices, stopped_job_risks
 from manager.apps.plan.values.lost import lost_value_risks
 from manager.apps.plan.values.overridden import overridden_image_risks
+from manager.apps.plan.values.unset import unset_value_risks
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
@@ -279,7 +280,9 @@ class Pipeline:
     ) -> DeployPlan:
         """Add the files that old containers would lose, and how new containers start."""
         view, _, _, target = rendered
-        plan = await with_container_data(view, self._memory, plan, self._ask_agent)
+        plan = await with_container_data(
+            view, self._memory, target.intent, plan, self._ask_agent
+        )
         plan = await with_dockerenv(view, target, plan, self._ask_agent, now)
         return await asyncio.to_thread(with_first_starts, view, target, plan)
 
@@ -337,9 +340,11 @@ class Pipeline:
             risks += tuple(checkout_risks(target.app.name, *files, stored, plan.services))
             risks += tuple(stopped_job_risks(view, plan))
         elif target.deploy and not is_review_app(view, target.app.name):
-            # Git and review apps have only tracked files, so a missing value is an edit.
+            # Git and review apps have only tracked files, so a missing line is an edit.
             risks += tuple(lost_value_risks(state, target, plan.services))
             risks += tuple(overridden_image_risks(state.finder, target.deploy))
+        if target.deploy and not isinstance(target.deploy, Restore):
+            risks += tuple(unset_value_risks(state, target, target.deploy, plan.services))
         return replace(
             plan,
             version_changes=(*changes, *plan.version_changes),

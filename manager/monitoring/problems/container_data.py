@@ -17,6 +17,7 @@ from manager.state.view import View, is_lost
 from shoal.model.api.problems import OUTSIDE_VOLUMES, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.autoscaling.settings import most_replicas
+from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import ServiceID
@@ -35,6 +36,8 @@ def data_outside_volumes(view: View, facts: Facts) -> Iterator[Problem]:
     for service_id, reports in reported.items():
         service = view.service(ServiceID(service_id))
         if service is None or not rule.is_checked(view, service.spec):
+            continue
+        if is_candidate(service.spec.labels):  # the commands that end a canary name its files
             continue
         judged = ((host, rule.at_risk(service.spec, data)) for host, data in reports)
         if kept := [(host, data) for host, data in judged if data.found]:

@@ -14,8 +14,9 @@ from msgspec.structs import replace
 
 from manager.state.serving import is_deployed_app
 from manager.state.view import View, has_one_pinned_replica
-from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import is_job, mounts_in
 from shoal.model.formats.wording import first_names
 from shoal.model.shoal_labels import (
@@ -37,7 +38,7 @@ _SHORT_ID = 12
 
 def is_checked(view: View, spec: ServiceSpec) -> bool:
     """Whether a service gets warnings. Each run of a job is meant to start from the image."""
-    if is_job(spec) or is_temporary(spec.labels) or "/" in ignored_paths(spec.labels):
+    if is_job(spec) or is_one_off(spec.labels) or "/" in ignored_paths(spec.labels):
         return False
     return is_deployed_app(view, app_of(spec.labels))
 
@@ -73,8 +74,8 @@ def _is_below(path: str, directories: Iterable[str]) -> bool:
 
 def _is_settled_volume(spec: ServiceSpec, data: FoundData) -> bool:
     """Whether the data is in an anonymous volume that is kept or declared expendable."""
-    is_settled = has_one_pinned_replica(spec) or is_expendable(spec, data)
-    return bool(data.anonymous_volume) and is_settled
+    is_kept = has_one_pinned_replica(spec) and not is_candidate(spec.labels)
+    return bool(data.anonymous_volume) and (is_kept or is_expendable(spec, data))
 
 
 def is_expendable(spec: ServiceSpec, data: FoundData) -> bool:

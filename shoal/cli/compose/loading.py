@@ -20,6 +20,7 @@ from shoal.common.compose.profiles import active_services
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.warnings import Notice
+from shoal.model.compose.cut_values import cut_from_entry
 from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.errors import InvalidArgument
 
@@ -117,6 +118,11 @@ def _resolve(
         else tuple(map(FileReader(found.directory, reader.files).name, found.files)),
         sources=reader.sources,
         unset=frozenset(reader.interpolator.unset),
+        cut_variables=tuple(
+            name
+            for name, template in found.templates.items()
+            if cut_from_entry(template, reader.interpolator.unset)
+        ),
         inactive_services={
             name: service for name, service in services.items() if name not in active
         },

@@ -52,6 +52,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         private_files: patterns of files never sent to a build, regardless of `.dockerignore`.
         secret_files: the files of all secrets, also of those that stored ones replace.
         unset: the variables that had neither a value nor a default.
+        cut_variables: those of `.env` that have lost a part after a `$`.
         overridden: the stored variables for which the shell has another value.
         is_review: binds get no files that Git does not track.
         is_implied: there is no compose file, only a Dockerfile or a static site.
@@ -72,6 +73,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     private_files: tuple[str, ...] = ()
     secret_files: tuple[str, ...] = ()
     unset: frozenset[str] = frozenset()
+    cut_variables: tuple[str, ...] = ()
     overridden: tuple[str, ...] = ()
     is_review: bool = False
     is_implied: bool = False

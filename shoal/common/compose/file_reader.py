@@ -8,7 +8,8 @@ from typing import Protocol
 from shoal.common.compose.dotenv import dotenv_templates, parse_dotenv, parse_raw
 from shoal.common.compose.source_lines import SourceLines
 from shoal.model.apps.warnings import Notice
-from shoal.model.compose.interpolation import Interpolator, unbraced_names
+from shoal.model.compose.cut_values import cut_from_entry
+from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import KeyPath, WrongValue, format_path
 from shoal.model.compose.yaml_documents import YamlDocument, parse_documents
 from shoal.model.errors import InvalidArgument
@@ -80,7 +81,7 @@ class FileReader:
         found = parse_dotenv(text, file, self.interpolator, variables, earlier)
         if unset := self.interpolator.unset:
             for name, template in dotenv_templates(text, file).items():
-                if words := unset & unbraced_names(template or ""):
+                if words := cut_from_entry(template or "", unset):
                     self.cut_values[file, name] = words
         return found
 

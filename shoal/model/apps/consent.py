@@ -37,7 +37,8 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "The service starts without its data, and writes new data elsewhere.",
     ),
     RiskKind.OUTSIDE_VOLUMES: _stops(
-        "A container with data outside its volumes is changed, moved or removed.",
+        "A container or canary with data outside its volumes is changed, moved or removed, or"
+        " its node does not say whether it has any.",
         "Those files are lost.",
     ),
     RiskKind.UNTRACKED_FILES: _stops(
@@ -105,8 +106,9 @@ CONSENT: Mapping[RiskKind, Rule] = {
         "That app starts with empty volumes, and new data goes there.",
     ),
     RiskKind.VALUE_LOST: _stops(
-        "A deploy lacks a value that the last one took from the shell, `.env` or another file.",
-        "The service would run with a default, or without a password.",
+        "A deploy lacks a value that the last one had, or cuts one at a `$`. Or a commit from"
+        " git newly uses a variable that is not set.",
+        "The service would run with a default, or with a short or empty password.",
     ),
     RiskKind.IMAGE_OVERRIDDEN: _stops(
         "A stored variable chooses an image, and the shell has another value for it.",

@@ -114,15 +114,6 @@ def referenced_names(value: object) -> frozenset[str]:
     return frozenset(filter(None, (match["bare"] or match["name"] for match in matches)))
 
 
-def unbraced_names(text: str) -> frozenset[str]:
-    """Return the variables that a text names without braces.
-
-    >>> sorted(unbraced_names("a$B ${C} $$D"))
-    ['B']
-    """
-    return frozenset(filter(None, (match["bare"] for match in _REFERENCE.finditer(text))))
-
-
 def _closing_brace(text: str, start: int) -> int:
     """Return the index of the `}` that closes a variable, else the line's last `}`."""
     opened, last = 1, None

@@ -49,6 +49,7 @@ class SettingsApp:
         if isinstance(compose, str):
             project = await self.load({"compose.yaml": compose, **(files or {})}, shell)
         request = {"files": project.files, "written": project.written, **options}
+        request["cut_variables"] = project.cut_variables
         verdict = await self.cluster.deploy(
             project.document, variables=project.variables, origin=ORIGIN, **request
         )

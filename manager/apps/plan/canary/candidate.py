@@ -26,6 +26,8 @@ _KEPT_LABELS = (
     shoal_labels.PIN_VOLUMES,
     shoal_labels.SHARE_VOLUMES,
     shoal_labels.ABANDON_VOLUMES,
+    shoal_labels.IGNORE_PATHS,
+    shoal_labels.UNPIN_PATHS,
 )
 
 

@@ -113,10 +113,10 @@ class _Service(NamedTuple):
         lacking = {
             name
             for name in uses.names
-            if not (_value(self.source, name) or configures_compose(name))
+            if not (value_of(self.source, name) or configures_compose(name))
             if not (old.is_stored(name) or self.source.is_stored(name))
         }
-        restored = {name: value for name in lacking if (value := _value(old, name))}
+        restored = {name: value for name in lacking if (value := value_of(old, name))}
         had, has = old.project.variables.unstored, self.source.project.variables.unstored
         in_secrets = (
             names
@@ -185,8 +185,8 @@ class _Service(NamedTuple):
             entry
             for entry in emptied
             for name in uses.environment.get(entry, ())
-            if _value(self.source, name) is None
-            if not (_value(old, name) or old.is_stored(name))
+            if value_of(self.source, name) is None
+            if not (value_of(old, name) or old.is_stored(name))
         }
         advice = "set the variable that the project now names for it, or correct that name"
         return _Loss("another line of the project", advice), names
@@ -217,7 +217,7 @@ def _read(source: ServiceSource, restored: Mapping[str, str]) -> _Reading | None
     )
 
 
-def _value(source: ServiceSource, name: str) -> str | None:
+def value_of(source: ServiceSource, name: str) -> str | None:
     """Return a variable's value, which may be that of an included project's `.env`."""
     files = written.env_files if (written := source.project.written) else {}
     included = (values.get(name) for file, values in files.items() if file.endswith("/.env"))

@@ -74,6 +74,7 @@ async def deploy_request(
         written=project.written,
         variables=project.variables,
         overridden=project.overridden,
+        cut_variables=project.cut_variables,
         unbuilt=tuple(name for name, service in services.items() if "build" in service),
         credentials=await credentials_for(images, warn),
         services=tuple(options.services),

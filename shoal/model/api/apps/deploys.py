@@ -88,6 +88,8 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
         binds: the local contents of each bind source in the project folder, by path.
         ignored_overrides: the merged files that Git ignores, and that the user has not named.
         overridden: the stored variables for which the client's shell has another value.
+        cut_variables: those of `.env` that have lost a part after a `$`. The manager cannot
+            find them in secrets, whose variables are not sent.
         sensitive_files: a static site's files whose names suggest data or credentials.
         commit: the checked-out commit, for the history.
         request_id: chosen by the client. A request with the ID of an earlier one only follows
@@ -122,6 +124,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
     binds: Mapping[str, LocalBind] = field(default_factory=dict)
     ignored_overrides: tuple[str, ...] = ()
     overridden: tuple[str, ...] = ()
+    cut_variables: tuple[str, ...] = ()
     sensitive_files: _SensitiveFiles | None = None
     commit: Commit | None = None
     canary: CanaryOptions = CanaryOptions()

@@ -21,6 +21,7 @@ class DataOnNodes:
     def __init__(self, shop: AppCluster, *, has_data: bool = False) -> None:
         self.shop, self.has_data, self.searches = shop, has_data, 0
         self.snapshots: tuple[FoundData, ...] = ()
+        self.only_in: str | None = None
         shop.manager.outside.ask_agent = self._answer
 
     async def _answer(self, node, path, headers):
@@ -32,6 +33,7 @@ class DataOnNodes:
         data = (
             ContainerData(service=key, started_at=at(0), found=found, snapshots=self.snapshots)
             for key in parse_qs(query)["service"]
+            if self.only_in in (None, key)
         )
         return 200, encode(HostUsage(container_data=tuple(data)))
 

@@ -15,6 +15,7 @@ from agent.engine.records import MountPoint, State
 from agent.runtime.oci.rootfs import UPPER
 from agent.volumes.local_driver import Volumes
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
+from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.container import ContainerConfig
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.task_labels import SERVICE_ID_LABEL
@@ -95,6 +96,12 @@ async def test_only_tasks_of_apps_are_searched(host: Host) -> None:
     write(host.start({**OF_APP, RUN_OF_LABEL: "shop_web"}))
     await host.wait(10)
     assert (host.searches, host.paths()) == (0, [])
+
+
+async def test_canary_is_searched_like_its_service(host: Host) -> None:
+    write(host.start({**OF_APP, CANDIDATE_OF_LABEL: "shop_web"}))
+    await host.wait(10)
+    assert host.paths() == ["/db.sqlite"]
 
 
 async def test_user_gets_a_new_search_but_cannot_repeat_it_at_once(host: Host) -> None:

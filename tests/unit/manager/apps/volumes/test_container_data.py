@@ -9,12 +9,14 @@ from msgspec.structs import replace
 
 from manager.api.apps.removals import AppRemovalHandlers
 from manager.apps.commands.deployer import Deployer
-from manager.apps.plan.container_data import restart_risks
+from manager.apps.plan.container_data import has_data_now, restart_risks
 from manager.store.codec import encode
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.changes import Create
+from shoal.model.changes import Create, Update
+from shoal.model.errors import Unavailable
 from shoal.model.objects import ContainerStatus
+from shoal.model.states import NodeState
 from shoal.model.volumes.container_data import ContainerData, FoundData
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.builders import at
@@ -28,7 +30,7 @@ class Nodes:
     """Each container has a database."""
 
     def __init__(self, shop: AppCluster) -> None:
-        self.shop, self.questions = shop, 0
+        self.shop, self.questions, self.is_silent = shop, 0, False
         self.deployer = Deployer(shop.manager.operations, shop.manager.clock, self.answer)
 
     async def answer(self, node, path, headers):
@@ -36,6 +38,8 @@ class Nodes:
         if route != "/shoal/usage":
             return await self.shop.answer(node, path, headers)
         self.questions += 1
+        if self.is_silent:
+            raise Unavailable("connection refused")
         services = parse_qs(query)["service"]
         data = (ContainerData(service=one, started_at=at(0), found=(DB,)) for one in services)
         return 200, encode(HostUsage(container_data=tuple(data)))
@@ -68,9 +72,7 @@ async def test_deleting_a_container_with_data_is_a_risky_change(shop: AppCluster
 
 
 @simulated
-async def test_restart_goes_on_without_a_node_that_hangs_or_fails(
-    shop: AppCluster,
-) -> None:
+async def test_node_that_hangs_has_not_said_that_there_is_no_data(shop: AppCluster) -> None:
     await shop.deploy(project(web="old"))
     services = [shop.service("web")]
     (risk,) = await restart_risks(shop.memory, services, Nodes(shop).answer)
@@ -79,8 +81,30 @@ async def test_restart_goes_on_without_a_node_that_hangs_or_fails(
     async def hang(*_):
         await asyncio.Event().wait()
 
-    assert await restart_risks(shop.memory, services, hang) == ()
+    (risk,) = await restart_risks(shop.memory, services, hang)
+    assert (risk.kind, "cannot tell" in risk.message) == ("outside-volumes", True)
+    assert await has_data_now(shop.memory, *services, hang)
     assert await restart_risks(shop.memory, services, shop.answer) == ()
+
+
+@pytest.mark.parametrize("fate", ["silent", "back", "down"])
+def test_deploy_waits_for_a_node_to_respond_or_go_down(fate: str) -> None:
+    @simulated
+    async def check(shop: AppCluster) -> None:
+        await shop.deploy(project(web="old"))
+        nodes, task = Nodes(shop), shop.memory.task(*shop.running("web"))
+        nodes.is_silent = True
+        planning = shop.start(nodes.plan(project(web="new")))
+        await asyncio.sleep(15)
+        nodes.is_silent = fate != "back"
+        if fate == "down":
+            node = shop.memory.node(task.node_id)
+            await shop.manager.write(Update(replace(node, state=NodeState.DOWN)))
+        expected = {"silent": "service web: Shoal cannot tell", "back": NAMED}.get(fate)
+        risks = [risk.message.startswith(expected) for risk in (await planning).risks]
+        assert risks == ([True] if expected else [])
+
+    check()
 
 
 @simulated
