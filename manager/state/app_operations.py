@@ -189,7 +189,9 @@ def check_admitted(view: View, app: str, kind: OperationKind) -> None:
     if activity in _OF_ROLLOUTS:
         if (rollout := view.keyed(AppRollout, app)) is not None and rollout.is_held:
             raise Conflict(_about_hold(rollout))
-        advice += f", or end it with `shoal app stop {app}`"
+        advice += f"; `shoal status {app}` shows its progress"
+        if kind is OperationKind.RESTORE:  # which stops the app anyway
+            advice = f"try again when that has ended, or end it with `shoal app stop {app}`"
     raise Conflict(f"app {app} is being {activity}: {advice}")
 
 

@@ -6,11 +6,17 @@ import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import NamedTuple, TypeVar
 
+from shoal import __version__
+from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument, confirm, controlling_terminal, has_terminal
 from shoal.common.error_text import printable
+from shoal.model.api.apps.deploys import ApiVersions
+from shoal.model.api.routes.shoal_routes import API_VERSIONS
 from shoal.model.apps.consent import needs_consent
-from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
-from shoal.model.errors import ClusterError, ErrorCode, FailedPrecondition
+from shoal.model.apps.risks import BACKUP_FAILED, MAX_CONFIRMATIONS, RiskKind, RiskyChange
+from shoal.model.errors import ClusterError, ErrorCode, FailedPrecondition, InvalidArgument
+from shoal.model.formats.wording import with_suggestion
+from shoal.model.releases import series
 
 
 class Consent(NamedTuple):
@@ -43,7 +49,18 @@ def add_consent_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="KIND",
         help="go on despite risky changes of this kind, which a stopped command names",
     )
-    parser.set_defaults(command_line=())
+    parser.set_defaults(command_line=(), check_arguments=_check_kinds)
+
+
+async def _check_kinds(client: Client, arguments: argparse.Namespace) -> None:
+    """Refuse a mistyped kind. Only a manager of a later release can have other kinds."""
+    known = [*RiskKind, BACKUP_FAILED]
+    if not (unknown := [kind for kind in arguments.accept if kind not in known]):
+        return
+    served = await client.get(API_VERSIONS.path(), ApiVersions)
+    if series(served.release) <= series(__version__):
+        text = f"--accept: {unknown[0][:40]!r} is not a kind of risky change"
+        raise InvalidArgument(with_suggestion(text, unknown[0], known))
 
 
 def consent_of(arguments: argparse.Namespace) -> Consent:

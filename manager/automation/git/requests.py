@@ -281,7 +281,11 @@ class SourceRequests:
         is_coming = last.state in RUNNING and not is_gone
         if (is_live or is_coming) and branch.state != BranchState.RETRYING:
             return Group(()), None
-        accepted = [r for r in waiting_risks(view, branch) if r.is_among(request.confirmed)]
+        accepted = [
+            risk
+            for risk in waiting_risks(view, branch)
+            if risk.is_among(request.confirmed) or risk.kind in request.confirmed
+        ]
         confirmed = tuple(risk.confirmation for risk in accepted)
         if branch.begun:  # only its backup has failed, so the plan's risks stay accepted
             confirmed = (*branch.confirmed, *confirmed)

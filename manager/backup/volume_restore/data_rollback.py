@@ -18,6 +18,7 @@ from manager.backup.volume_restore.rollback_moment import Moment, choose_moment
 from manager.backup.volume_restore.rollback_volumes import plan_volumes, unwritten_volumes
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import volumes_of_app
+from manager.backup.volumes.status import last_backup
 from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.view import View
@@ -28,7 +29,7 @@ from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.backups.volume_backups import RestoredVolume
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule
 from shoal.model.errors import FailedPrecondition, NotFound
-from shoal.model.formats.wording import first_names
+from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.requested_backups import KEPT_FOR
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import may_be_same
@@ -164,16 +165,29 @@ def _no_backup(
 ) -> NotFound:
     app, which = history.app, f" {wanted[:80]!r}" if wanted else ""
     numbers = {b.of for b in kept_backups(view, app, now) if history.numbered(b.of)}
-    advice = f"`{app_command('backups', app)}` lists the app's other backups"
+    text = (
+        f"version {version.number} of {app} has no backup{which} of its data. If backups are"
+        " scheduled, Shoal takes one before a pulled image changes, and keeps it for"
+        f" {KEPT_FOR.days} days. It takes none for an image that the deploy builds"
+    )
     if numbers:
-        advice = (
-            f"`shoal history {app}` lists those of version"
+        text += (
+            f". `shoal history {app}` lists those of version"
             f" {', '.join(map(str, sorted(numbers)))}"
         )
-    return NotFound(
-        f"version {version.number} of {app} has no backup{which} of its data. If backups are"
-        f" scheduled, Shoal takes one before an image changes, and keeps it for {KEPT_FOR.days}"
-        f" days; {advice}"
+    return NotFound(f"{text}. {_other_backups(view, version)}")
+
+
+def _other_backups(view: View, version: AppVersion) -> str:
+    app = version.app
+    listing = app_command("backups", app)
+    saved = filter(None, (last_backup(view, volume) for volume in volumes_of_app(view, app)))
+    if (newest := max((backup.at for backup in saved), default=None)) is None:
+        return f"`{listing}` lists the app's other backups, if it has any"
+    return (
+        f"The app's newest backup is of {utc_text(newest)}. To return to that data and give up"
+        f" all later writes, run `shoal rollback {app} {version.number}`, and then"
+        f" `{app_command('restore', app)}`. For an earlier one, see `{listing}`"
     )
 
 

@@ -99,6 +99,8 @@ def run_with_client(
         ) as client:
             if needs_manager:
                 await check_manager(client)
+            if check := getattr(arguments, "check_arguments", None):
+                await check(client, arguments)
             try:
                 with first_error():
                     return await verb(client, arguments)

@@ -4,7 +4,7 @@ import argparse
 
 from shoal.cli.apps.app_selection import add_app_argument, add_optional_app
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.confirmation import add_yes_argument
+from shoal.cli.consent import add_consent_arguments
 from shoal.cli.git import deploys, grants, listing, sources
 from shoal.cli.subcommands import add_command, add_subcommands
 from shoal.cli.tables import add_json_argument
@@ -33,5 +33,5 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     logs.add_argument("-f", "--follow", action="store_true", help="wait for the deploy to end")
     for one in (logs, sync):
         one.add_argument("--branch", default="", help="that of a review app")
-    add_yes_argument(sync)
+    add_consent_arguments(sync)
     grants.add_commands(commands)

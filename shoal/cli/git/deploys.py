@@ -10,7 +10,7 @@ from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower, on_interrupt
 from shoal.cli.client.json_lines import json_lines
-from shoal.cli.confirmation import confirm_warnings
+from shoal.cli.consent import accepted, consent_of
 from shoal.cli.git.listing import commit_text, poll_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps.git_sources import (
@@ -52,8 +52,7 @@ async def sync(client: Client, arguments: argparse.Namespace) -> int:
     for _ in range(1 if arguments.yes else MAX_CONFIRMATIONS):
         if status.state != BranchState.UNCONFIRMED:
             break
-        warnings = tuple(risk.message for risk in status.risks)
-        await confirm_warnings(warnings, "deploy", is_confirmed=arguments.yes)
+        await accepted(status.risks, consent_of(arguments))
         status = await deploy(status.commit.id, tuple(r.confirmation for r in status.risks))
     return report(status)
 

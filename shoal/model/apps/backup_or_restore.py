@@ -7,7 +7,7 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.risks import BACKUP_FAILED, RiskyChange
 from shoal.model.formats.units import go_duration
 from shoal.model.objects import KeyedObject
 from shoal.model.requested_backups import KEPT_FOR
@@ -176,7 +176,7 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
 def backup_risk(app: str) -> RiskyChange:
     """Return what a commit waits with after its backup has failed. Its text confirms it."""
     return RiskyChange(
-        kind="backup-failed",
+        kind=BACKUP_FAILED,
         service="",
         message=f"the backup of {app} has failed: `shoal git logs {app}` has the cause, and"
         f" `shoal git sync {app}` tries again. If you accept this, the commit is deployed"

@@ -22,6 +22,8 @@ from shoal.model.volumes.local_volumes import volume_mounts
 
 MAX_CONFIRMATIONS = 5
 """How often a command asks about risks and sends its request again."""
+BACKUP_FAILED = "backup-failed"
+"""The kind with which a commit waits after its backup has failed. No plan has it."""
 
 
 class RiskKind(StrEnum):

@@ -56,7 +56,7 @@ class SyncRequest(FullJSON, frozen=True, kw_only=True):
     Attributes:
         branch: that of a review app; by default the app's own.
         commit: refuse if the newest commit is another one.
-        confirmed: the risky changes that the admin accepts, by ID or message.
+        confirmed: the risky changes that the admin accepts, by ID, kind or message.
     """
 
     branch: str = ""

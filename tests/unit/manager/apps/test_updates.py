@@ -186,7 +186,7 @@ async def test_update_yields_to_a_deploy_that_began_during_its_lookup(shop: AppC
     intent = await intent_of(shop)
     deploy = shop.start(shop.deploy(project(web="web", db="slow"), services=("db",)))
     await asyncio.sleep(1)
-    with pytest.raises(Conflict, match="is being deployed"):
+    with pytest.raises(Conflict, match=r"is being deployed[^`]*`shoal status shop`[^`]*$"):
         await shop.roll_out(intent, 0)
     assert (await deploy).succeeded
 

@@ -254,6 +254,16 @@ async def test_stopped_deploy_leaves_nothing_to_roll_back(shop: AppCluster) -> N
 
 
 @simulated
+async def test_mistyped_kind_is_refused(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web"))
+    async with owner_of(shop) as owner:
+        before = owner.specs()
+        done = await owner.shoal("scale shop/web=2 --accept volume-share")
+        assert (done.status, owner.specs()) == (1, before)
+        assert re.search("'volume-share' is not a kind.*volume-shared", done.output)
+
+
+@simulated
 async def test_yes_accepts_a_second_writer_once(shop: AppCluster) -> None:
     await shop.deploy(database())
     async with owner_of(shop) as owner:

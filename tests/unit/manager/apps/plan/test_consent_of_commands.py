@@ -13,6 +13,7 @@ from manager.reboots import plan as reboot_plans
 from manager.state.keyed_changes import put
 from manager.store import kv
 from manager.store.keys import session_key
+from shoal.cli import consent
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.canary.records import CanaryPhase
 from shoal.model.changes import Delete
@@ -64,7 +65,8 @@ def is_drained(shop: AppCluster, node: str = "w1") -> bool:
 
 
 async def drain_by_script(owner: Owner, kind: str, consents: bool) -> None:
-    await owner.shoal("node drain w1" + f" --accept {kind}" * consents)
+    with patch.object(consent, "__version__", "0.1.0"):  # the manager may know more kinds
+        await owner.shoal("node drain w1" + f" --accept {kind}" * consents)
 
 
 async def drain_by_person(owner: Owner, _kind: str, consents: bool) -> None:

@@ -204,7 +204,7 @@ async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> 
     cluster.git.push(risky.copy)
     await cluster.sync(Confirmed=[risk.message])
     assert (await cluster.result()).state == "unconfirmed"
-    await cluster.sync(Confirmed=[risk.message])
+    await cluster.sync(Confirmed=[risk.kind])
     assert (await cluster.result()).state == "deployed"
     assert cluster.git.deploys[-1].confirmed == (risk.id,)
 

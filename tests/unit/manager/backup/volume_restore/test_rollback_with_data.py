@@ -213,6 +213,9 @@ async def test_version_without_backup_is_refused(shop):
     await shop.update("web:3", BackupRule.NONE)
     with pytest.raises(NotFound, match=r"version 2 of shop has no backup.*those of version 1"):
         await shop.roll_back()
+    way = r"none for an image that the deploy builds.*newest backup is of 2.*shoal app restore"
+    with pytest.raises(NotFound, match=way):
+        await shop.roll_back()
     with pytest.raises(NotFound, match="has no backup '2"):
         await shop.roll_back(backup=shop.backups[0].id)
 
