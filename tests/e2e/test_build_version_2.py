@@ -65,7 +65,7 @@ async def test_context_is_read_from_client_session(host: Cluster, tmp_path: Path
     (tmp_path / "Dockerfile").write_bytes(DOCKERFILE + b"; exit 3")
     (tmp_path / "a").write_text("served")
     url, server = host.hosts["m1"]["docker_host"], session_server()
-    files = FileService({"context": tmp_path, "dockerfile": tmp_path}, ())
+    files = FileService({"context": tmp_path, "dockerfile": tmp_path}, {})
     filesync_pb2_grpc.add_FileSyncServicer_to_server(files, server)
     with tempfile.TemporaryDirectory(dir="/tmp") as work:
         async with (

@@ -13,9 +13,11 @@ from msgspec.structs import replace
 
 from shoal.cli.binds.edits import Comparison, Edits, settings_among
 from shoal.cli.binds.entries import Entry, Source, directories_above, entry_of
-from shoal.cli.binds.git import has_history, is_env_file, tracked_files
 from shoal.cli.compose.checkout import check_readable
+from shoal.cli.compose.git_facts import has_history, tracked_files
+from shoal.cli.compose.git_program import GitUnanswered
 from shoal.cli.compose.relative_binds import leaves_project, real_source
+from shoal.cli.compose.secret_names import holds_credentials
 from shoal.model.apps.files.project_binds import (
     MAX_CONTENT_BYTES,
     MAX_KEPT_UNTRACKED_BYTES,
@@ -53,7 +55,7 @@ class Scan(Struct, kw_only=True):
 
     Attributes:
         is_review: untracked files are left out, because they may be production's. Without a
-            repository, a read-only bind still gets all but env files.
+            repository, a read-only bind still gets all but env files and keys.
         git_files: the files that Git tracks; None without a repository.
         is_data_only: the app has written to the volume, and Git has never tracked a file here.
             Only `edits` are uploaded, since an empty file list would restart the service, or
@@ -113,7 +115,7 @@ def scan_root(
         root=root, source=source, kind=_kind(source), is_review=is_review, left_out=LeftOut()
     )
     if scan.kind is not PathKind.MISSING:
-        scan.git_files = tracked_files(project.resolve(), source.path)
+        scan.git_files = _git_files(project, scan)
     if root.is_written and not scan.git_files:
         scan.is_data_only = not has_history(project.resolve(), source.path)
     if root.is_written and root.sent and scan.kind is not PathKind.MISSING and not is_review:
@@ -135,6 +137,17 @@ def scan_root(
     if sum(e.size for e in scan.untracked) > MAX_KEPT_UNTRACKED_BYTES:
         scan.edits.entries = settings_among(source, scan.untracked)
     return scan
+
+
+def _git_files(project: Path, scan: Scan) -> frozenset[str] | None:
+    try:
+        return tracked_files(project.resolve(), scan.source.path)
+    except GitUnanswered as error:
+        if not (scan.root.volume or scan.is_review):
+            return None  # a read-only bind gets all files, whichever of them Git tracks
+        raise GitUnanswered(
+            f"cannot tell which files of {scan.root.path} Git tracks: {error}"
+        ) from error
 
 
 def check_subpath(project: Path, root: BindRoot, source: str) -> None:
@@ -259,7 +272,7 @@ class _Walk:
         if not (self._scan.is_review and name) or name in self._above_mounts:
             return False
         if self._scan.git_files is None and not self._scan.root.volume:
-            return is_env_file(posixpath.basename(name))
+            return holds_credentials(Path(self._source.path_of(name)))
         return name not in self._files and name not in self._above_files
 
     def _is_tracked_directory(self, name: str) -> bool:

@@ -14,7 +14,6 @@ from typing_extensions import override
 
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build.file_listing import FileFilter, list_files
-from shoal.cli.build.solve_request import CONTEXT
 from shoal.model.dockerfile.build_protocol import CAPABILITY, CHANGE_ID, LIST_ROWS, ListedFile
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats import go_file_mode
@@ -47,9 +46,11 @@ class _Stream:
 
 
 class FileService(filesync_pb2_grpc.FileSyncServicer):
-    """Serves `directories` by name. Context files that match `private` are never sent."""
+    """Serves `directories` by name. It never sends what their `private` patterns match."""
 
-    def __init__(self, directories: Mapping[str, Path], private: Sequence[str]) -> None:
+    def __init__(
+        self, directories: Mapping[str, Path], private: Mapping[str, Sequence[str]]
+    ) -> None:
         self._directories = directories
         self._private = private
 
@@ -65,9 +66,8 @@ class FileService(filesync_pb2_grpc.FileSyncServicer):
         name = "".join(_header(context, "dir-name"))
         if name not in self._directories:
             await context.abort(grpc.StatusCode.NOT_FOUND, f"no access to the directory {name}")
-        filters = [FileFilter(_header(context, "exclude-patterns"))]
-        if name == CONTEXT:
-            filters.append(FileFilter(self._private))
+        excluded = _header(context, "exclude-patterns")
+        filters = [FileFilter(excluded), FileFilter(self._private.get(name, ()))]
         root, only = self._directories[name], _header(context, "followpaths")
         # The builder may send many requests before it reads, so read them concurrently.
         wanted: _Requests = asyncio.Queue()

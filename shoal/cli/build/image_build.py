@@ -22,7 +22,7 @@ from shoal.cli.build.connections import build_channel, session_server
 from shoal.cli.build.credential_services import LoginService, SecretService
 from shoal.cli.build.events import BuildEvent, BuildFailed, BuildWarning
 from shoal.cli.build.file_service import FileService
-from shoal.cli.build.local_inputs import read_secrets, served_directories
+from shoal.cli.build.local_inputs import private_patterns, read_secrets, served_directories
 from shoal.cli.build.progress import Progress
 from shoal.cli.build.settings import BuildSettings
 from shoal.cli.build.solve_request import directory_name, needs_worker, solve_request
@@ -116,7 +116,8 @@ class ImageBuild:
         """Serve the build's session, and yield the channel to the builder."""
         settings, project = self._settings, self._project
         directories = await uninterrupted(asyncio.to_thread(served_directories, settings, work))
-        files = FileService(directories, project.private_files)
+        private = await asyncio.to_thread(private_patterns, directories, project)
+        files = FileService(directories, private)
         secrets = SecretService(await asyncio.to_thread(read_secrets, settings, project))
         key = directory_name(f"{platform.node()}:{settings.context}")
         async with ssh_agents(settings.ssh, project.environment, work) as agents:

@@ -1,5 +1,6 @@
 """Finds a build's local inputs: contexts, the Dockerfile and secrets. Blocking."""
 
+from collections.abc import Mapping
 from pathlib import Path
 
 from shoal.cli.build.file_listing import FileFilter
@@ -34,6 +35,17 @@ def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
         (copy / name).write_bytes(content)
         (copy / f"{name}.dockerignore").write_bytes("\n".join(ignored).encode())
     return found
+
+
+def private_patterns(directories: Mapping[str, Path], project: Project) -> dict[str, list[str]]:
+    """Return the patterns of the files that the builder never gets, for each directory."""
+    return {
+        name: [
+            *project.withheld_files.get(path.resolve(), ()),
+            *(project.private_files if name == CONTEXT else ()),
+        ]
+        for name, path in directories.items()
+    }
 
 
 def read_dockerfile(settings: BuildSettings) -> bytes:

@@ -17,7 +17,8 @@ from shoal.cli.build.planning import declares_argument, plan_builds, shared_buil
 from shoal.cli.build.settings import BuildSettings
 from shoal.cli.client.api import Client
 from shoal.cli.client.docker_config import DockerConfig
-from shoal.cli.compose.origin import project_commit
+from shoal.cli.compose.git_facts import project_commit
+from shoal.cli.compose.git_program import GitUnanswered
 from shoal.cli.compose.project import Project
 from shoal.common.random_values import new_hex_id
 
@@ -87,9 +88,17 @@ def _commit_argument(project: Project, builds: Iterable[BuildSettings]) -> dict[
 
     An argument changes only the images whose stages declare it, so other services keep running.
     """
-    if not any(declares_argument(settings, _COMMIT_ARGUMENT) for settings in builds):
+    lacking = (settings for settings in builds if _COMMIT_ARGUMENT not in settings.args)
+    if not any(declares_argument(settings, _COMMIT_ARGUMENT) for settings in lacking):
         return {}
-    if (commit := project_commit(project.directory)) is None:
+    try:
+        commit = project_commit(project.directory)
+    except GitUnanswered as error:
+        raise GitUnanswered(
+            f"a Dockerfile needs the commit for ARG {_COMMIT_ARGUMENT}: {error}; or give it a"
+            " value in the build's `args`"
+        ) from error
+    if commit is None:
         return {}
     return {_COMMIT_ARGUMENT: f"{commit.id}-dirty" if commit.is_dirty else commit.id}
 

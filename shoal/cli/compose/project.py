@@ -50,6 +50,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         inactive_services: those whose profiles are not active, by name; not in `document`.
         build_secrets: definitions of the secrets that builds use; managers never get them.
         private_files: patterns of files never sent to a build, regardless of `.dockerignore`.
+        withheld_files: more such patterns, for single build contexts by their real paths.
         secret_files: the files of all secrets, also of those that stored ones replace.
         unset: the variables that had neither a value nor a default.
         cut_variables: those of `.env` that have lost a part after a `$`.
@@ -71,6 +72,7 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     inactive_services: Mapping[str, Any] = {}
     build_secrets: Mapping[str, Any] = {}
     private_files: tuple[str, ...] = ()
+    withheld_files: Mapping[Path, tuple[str, ...]] = {}
     secret_files: tuple[str, ...] = ()
     unset: frozenset[str] = frozenset()
     cut_variables: tuple[str, ...] = ()

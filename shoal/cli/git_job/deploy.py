@@ -20,7 +20,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import connect
 from shoal.cli.client.endpoint import TokenEndpoint
 from shoal.cli.compose.checkout import check_readable, confined_to
-from shoal.cli.compose.origin import project_commit
+from shoal.cli.compose.git_facts import project_commit
 from shoal.cli.compose.project import Project
 from shoal.cli.git_job.fetch import check_out, file_objects
 from shoal.cli.git_job.inputs import inputs_digest

@@ -10,8 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.automation.git.credentials import new_deploy_key
-from shoal.cli.binds.git import tracked_files
-from shoal.cli.compose.origin import project_commit, project_origin, repository_name
+from shoal.cli.compose.git_facts import project_commit, tracked_files
+from shoal.cli.compose.origin import project_origin, repository_name
 from shoal.cli.git_job import server as polls
 from shoal.cli.git_job.fetch import check_out
 from shoal.cli.git_job.program import run_job

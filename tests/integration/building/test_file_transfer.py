@@ -62,7 +62,7 @@ def context(tmp_path: Path) -> Path:
 
 @pytest.fixture
 async def builder(context: Path, tmp_path: Path) -> AsyncIterator[Builder]:
-    server, files = session_server(), file_service.FileService({"context": context}, ())
+    server, files = session_server(), file_service.FileService({"context": context}, {})
     filesync_pb2_grpc.add_FileSyncServicer_to_server(files, server)
     caches = await CacheMounts(tmp_path / "caches", SystemClock()).open()
     with tempfile.TemporaryDirectory(dir="/tmp") as short:

@@ -27,7 +27,7 @@ async def main_context(tmp_path, files):
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
     server = session_server()
-    service = file_service.FileService({"context": folder, "dockerfile": folder}, ())
+    service = file_service.FileService({"context": folder, "dockerfile": folder}, {})
     filesync_pb2_grpc.add_FileSyncServicer_to_server(service, server)
     async with asyncio.timeout(30), AsyncExitStack() as stack:
         socket = f"unix:{stack.enter_context(tempfile.TemporaryDirectory(dir='/tmp'))}/s"

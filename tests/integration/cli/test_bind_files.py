@@ -23,8 +23,8 @@ from shoal.cli.apps.progress.display import PlainDisplay
 from shoal.cli.binds.archive import Archive, Ownership
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
-from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
+from shoal.cli.compose.git_facts import has_uncommitted_changes
 from shoal.cli.compose.relative_binds import hidden_paths
 from shoal.common.tar.headers import END_OF_ARCHIVE
 from shoal.model.api.apps.deploys import DeployRequest
@@ -77,7 +77,7 @@ def as_nobody() -> Iterator[None]:
 @pytest.mark.root
 def test_archive_keeps_owners_modes_times_links_and_raw_names(tmp_path: Path) -> None:
     data, odd, long = tmp_path / "data", os.fsdecode(b"caf\xe9"), "x" * 200
-    write_files(data, {"a": "content", odd: "", f"{long}/{long}": "", ".git/HEAD": ""})
+    write_files(data, {"a": "content", odd: "", f"{long}/{long}": "", ".git/hooks/a": ""})
     (data / "empty").mkdir(0o750)
     (data / "link").symlink_to("a")
     os.link(data / "a", data / "b")

@@ -143,7 +143,7 @@ def work(tmp_path_factory: pytest.TempPathFactory) -> Path:
 async def test_a_builder_can_use_a_key_but_not_read_it(work: Path) -> None:
     packet, address = filesync_pb2.Packet, f"unix:{work}/session"
     async with ssh_agents([f"default={work}/key"], {}, work) as agents:
-        server, files = session_server(), FileService({"context": work / "context"}, ())
+        server, files = session_server(), FileService({"context": work / "context"}, {})
         ssh_pb2_grpc.add_SSHServicer_to_server(SshService(agents), server)
         filesync_pb2_grpc.add_FileSyncServicer_to_server(files, server)
         server.add_insecure_port(address)

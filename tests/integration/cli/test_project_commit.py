@@ -3,7 +3,7 @@
 import subprocess
 from pathlib import Path
 
-from shoal.cli.compose.origin import project_commit
+from shoal.cli.compose.git_facts import project_commit
 
 
 def git(folder: Path, *words: str) -> str:

@@ -294,6 +294,9 @@ async def test_untracked_files_are_replaced_or_refused(reviews: Reviews):
     bind = "services: {web: {image: 'web:1', volumes: ['./k.txt:/k:ro']}}"
     with pytest.raises(InvalidArgument, match=r"k\.txt is not in Git"):
         await reviews.deploy(bind, files={"k.txt": "live"})
+    included = {".gitignore": "live.yaml", "live.yaml": "services: {db: {image: 'db:1'}}"}
+    with pytest.raises(InvalidArgument, match=r"Git ignores live\.yaml"):
+        await reviews.deploy(f"include: [live.yaml]\n{PLAIN}", files=included)
 
 
 @pytest.mark.parametrize(

@@ -18,9 +18,9 @@ from shoal.cli.binds.archive import Archive, Ownership
 from shoal.cli.binds.digest_cache import CachedDigest
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
-from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
 from shoal.cli.client.api import Client
+from shoal.cli.compose.git_facts import has_uncommitted_changes
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import (
     binds_folder_by_path,

@@ -13,11 +13,14 @@ from shoal.cli.apps.registry_logins import credentials_for, credentials_for_doma
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.client.api import Client
 from shoal.cli.compose import implied_project
-from shoal.cli.compose.origin import ignored_overrides, project_commit, project_origin
+from shoal.cli.compose.git_facts import project_commit
+from shoal.cli.compose.git_program import GitUnanswered
+from shoal.cli.compose.origin import folder_origin, ignored_overrides, project_origin
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import local_modes
 from shoal.model.api.apps.deploys import DeployRequest, Plan
 from shoal.model.api.routes.shoal_routes import APP_PLAN
+from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
@@ -67,6 +70,12 @@ async def deploy_request(
     """Return the deploy request, without built images yet."""
     services = {name: project.services[name] for name in services_to_deploy(project, options)}
     images = [str(service["image"]) for service in services.values() if "image" in service]
+    ignored = await asyncio.to_thread(ignored_overrides, project.directory, project.found_files)
+    try:
+        origin, commit = await asyncio.to_thread(_origin_and_commit, project)
+    except GitUnanswered as error:
+        warn(f"warning: the app's history will not name this deploy's commit: {error}")
+        origin, commit = folder_origin(project.directory), None
     request = DeployRequest(
         document=project.document,
         files=project.files,
@@ -89,15 +98,17 @@ async def deploy_request(
         backup_wait=options.backup_wait,
         timeout=options.timeout,
         canary=options.canary,
-        origin=await asyncio.to_thread(project_origin, project.directory),
+        origin=origin,
         sensitive_files=await asyncio.to_thread(sensitive_files, project),
-        commit=await asyncio.to_thread(project_commit, project.directory),
-        ignored_overrides=await asyncio.to_thread(
-            ignored_overrides, project.directory, project.found_files
-        ),
+        commit=commit,
+        ignored_overrides=ignored,
     )
     check_size(request)
     return request
+
+
+def _origin_and_commit(project: Project) -> tuple[ProjectOrigin, Commit | None]:
+    return project_origin(project.directory), project_commit(project.directory)
 
 
 def check_size(request: DeployRequest) -> None:

@@ -8,13 +8,14 @@ from typing import Any, Self
 from msgspec.structs import replace
 
 from shoal.cli.apps.deploy.domain_flag import likely_web_service
+from shoal.cli.apps.deploy.review_builds import withheld_from_builds
 from shoal.cli.apps.deploy.review_files import (
     TrackedFiles,
     check_sent_files,
     files_of_a_clone,
     how_to_set,
     how_to_set_secret,
-    private_patterns,
+    private_paths,
 )
 from shoal.cli.apps.progress.display import say
 from shoal.cli.apps.project_folder import ProjectFolder
@@ -125,8 +126,9 @@ class ReviewDeploy:
         project = with_own_image_names(replace(project, document=document))
         self._check_objects(project)
         check_sent_files(plan.of, project)
-        private = (*private_patterns(project, self._files.withheld), *project.private_files)
-        project = replace(project, private_files=private, is_review=True)
+        private = private_paths(project, self._files.withheld)
+        withheld = withheld_from_builds(project, private, say)
+        project = replace(project, withheld_files=withheld, is_review=True)
         return _without_stored_values(project) if self._request.dry_run else project
 
     def _routed(self, project: Project) -> dict[str, Any]:

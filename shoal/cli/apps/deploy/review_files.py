@@ -3,23 +3,17 @@
 So a review app from a laptop gets about what one from a new clone does. Blocking.
 """
 
-import os
-import re
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from shoal.cli.binds.git import (
-    ENV_FILES,
-    is_env_file,
-    is_tracked,
-    tracked_files,
-    untracked_paths,
-)
 from shoal.cli.compose.discovery import Discovered
+from shoal.cli.compose.git_facts import is_tracked, tracked_files, untracked_paths
+from shoal.cli.compose.origin import ignored_overrides
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.referenced_files import files_at
 from shoal.cli.compose.relative_binds import relative_binds, relative_devices
+from shoal.cli.compose.secret_names import holds_credentials
 from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_reader import Files
 from shoal.model.apps.settings import configures_compose
@@ -71,10 +65,20 @@ class TrackedFiles:
         return "".join(f"{key}\n" for key in self._names)
 
     def _is_withheld(self, path: Path) -> bool:
-        is_compose_file = path in self._merged or path.suffix in _COMPOSE_SUFFIXES
+        is_compose_file = path in self._merged or self._is_included(path)
         if not (is_compose_file or path in self.withheld or is_tracked(self._directory, path)):
             self.withheld.add(path)
         return path in self.withheld
+
+    def _is_included(self, path: Path) -> bool:
+        """Whether a file is for `include` or `extends`. Refuse one that Git ignores."""
+        if path.suffix not in _COMPOSE_SUFFIXES:
+            return False
+        if ignored_overrides(self._directory, [*map(str, list(self._merged)[:1]), str(path)]):
+            raise InvalidArgument(
+                f"Git ignores {path.name}, so a review app does not get it: add it to Git"
+            )
+        return True
 
 
 def how_to_set(app: str, variable: str = "KEY") -> str:
@@ -87,14 +91,15 @@ def how_to_set_secret(app: str, name: str = "NAME") -> str:
 
 
 def files_of_a_clone(found: Discovered, warn: Callable[[str], None]) -> list[str]:
-    """Return the Compose files without untracked overrides of tracked ones."""
-    tracked = [file for file in found.files if is_tracked(found.directory, file)]
-    if tracked[:1] != list(found.files[:1]):
-        return list(map(str, found.files))
+    """Return the Compose files without the overrides that a clone would lack."""
+    kept = [file for file in found.files if is_tracked(found.directory, file)]
+    if kept[:1] != list(found.files[:1]):
+        ignored = ignored_overrides(found.directory, list(map(str, found.files)))
+        kept = [file for file in found.files if str(file) not in ignored]
     for file in found.files:
-        if file not in tracked:
+        if file not in kept:
             warn(f"{file.name} is not in Git, so a review app gets it only with -f.")
-    return list(map(str, tracked))
+    return list(map(str, kept))
 
 
 def check_sent_files(app: str, project: Project) -> None:
@@ -122,7 +127,7 @@ def check_sent_files(app: str, project: Project) -> None:
     has_repository = tracked_files(directory.resolve(), directory.resolve()) is not None
     for source, is_read_only in (*configs, *_bound_paths(project)):
         path = directory / source
-        is_safe = is_read_only and not has_repository and not is_env_file(path.name)
+        is_safe = is_read_only and not has_repository and not holds_credentials(path)
         if path.is_file() and not (is_safe or is_tracked(directory, path)):
             raise InvalidArgument(
                 f"{source} is not in Git, so a review app does not get it: add it to Git, or if"
@@ -130,29 +135,19 @@ def check_sent_files(app: str, project: Project) -> None:
             )
 
 
-def private_patterns(project: Project, env_files: Collection[Path]) -> Iterator[str]:
-    """Yield the patterns that keep env files, secrets and bound data out of build contexts."""
-    directory, services = project.directory.resolve(), project.services.values()
+def private_paths(project: Project, env_files: Collection[Path]) -> list[Path]:
+    """Return the project's untracked env files, secrets and bound data, which no build gets."""
+    directory = project.directory.resolve()
     named = (*env_files, *(directory / file for file in project.secret_files))
     private = [path.resolve() for path in named if not is_tracked(directory, path)]
     for source, is_read_only in _bound_paths(project):
         path = (directory / source).resolve()
         found = untracked_paths(directory, path)
         private += [path] * (not is_read_only) if found is None else found
-    yield from (f"**/{pattern}" for pattern in ENV_FILES)
-    contexts = {service["build"]["context"] for service in services if "build" in service}
-    for context in (Path(text).resolve() for text in sorted(contexts) if os.path.isdir(text)):
-        tracked = sorted(tracked_files(directory, context) or ())
-        yield from (f"!{_literal(name)}" for name in tracked if is_env_file(Path(name).name))
-        inside = (path for path in private if context in path.parents)
-        yield from (_literal(str(path.relative_to(context))) for path in inside)
+    return private
 
 
 def _bound_paths(project: Project) -> Iterator[tuple[str, bool]]:
     """Yield the relative paths that services mount, and whether that is read-only."""
     yield from ((bind.source, bind.read_only) for bind in relative_binds(project.document))
     yield from ((device, False) for device in relative_devices(project.document))
-
-
-def _literal(path: str) -> str:
-    return re.sub(r"([*?\[\\!#])", r"\\\1", path)

@@ -34,7 +34,8 @@ def sensitive_files(project: Project) -> tuple[str, ...] | None:
     if not is_static_site(project):
         return None
     ignored = ignored_files(build_settings(project, SERVICE))
-    filters = map(FileFilter, (ignored, project.private_files, ["**/node_modules"]))
+    withheld = project.withheld_files.get(project.directory.resolve(), ())
+    filters = map(FileFilter, (ignored, project.private_files, withheld, ["**/node_modules"]))
     try:
         files = list_files(project.directory, list(filters))
     except OSError as error:
