@@ -68,7 +68,7 @@ def build(
         ReleaseHandlers(host.root, gateway.manager_version),
         PackageHandlers(),
         EventHandlers(engine.events, gateway, clock),
-        ContainerHandlers(engine, images.trust, images.names),
+        ContainerHandlers(engine, images),
         StreamHandlers(engine, clock),
         ArchiveHandlers(engine),
         ForwardHandlers(engine),

@@ -19,11 +19,12 @@ from agent.images.image_maker import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.images.unpack import PROJECT_FILES_HEADER
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.common.random_values import new_hex_id
-from shoal.model.apps.files.project_binds import CONTENT_ROOT, is_upload_name
+from shoal.model.apps.files.project_binds import CONTENT_ROOT, is_upload_name, is_uploaded
 from shoal.model.container import ContainerConfig
-from shoal.model.errors import InvalidArgument, ResourceExhausted
+from shoal.model.errors import ErrorCode, InvalidArgument, PermissionDenied, ResourceExhausted
 
 
 async def store_files(maker: ImageMaker, name: str, archive: AsyncIterable[bytes]) -> str:
@@ -58,6 +59,24 @@ async def store_files(maker: ImageMaker, name: str, archive: AsyncIterable[bytes
 def holds_project_files(image: Image) -> bool:
     """Whether `store_files` created the image, on any host."""
     return len(image.history) == 1 and is_upload_name(image.history[0].comment or "")
+
+
+def check_readable(image: Image) -> None:
+    """Keep uploaded files from all but admins: they may be those of a privileged service."""
+    if caller_is_limited() and holds_project_files(image):
+        raise PermissionDenied(
+            "the image holds the files of a project's bind mount, so only admins can use it:"
+            " copy the files from their service with `shoal cp`"
+        ).with_code(ErrorCode.NEEDS_ADMIN)
+
+
+def check_task_use(store: ImageStore, name: str) -> None:
+    """Give tasks uploaded files only by digest, by which the manager has checked the rights."""
+    if not is_uploaded(name) and holds_project_files(store.find(name)):
+        raise InvalidArgument(
+            f"image {name} holds the files of a project's bind mount: mount them by their path"
+            " in the Compose file"
+        )
 
 
 @asynccontextmanager

@@ -191,10 +191,11 @@ def entry_filter(view: View) -> Callable[[Entry], bool] | None:
         for stored in labelled_objects(view)
         if owner_of(stored) in apps
     }
+    starts = app_starts(view)
 
     def is_visible(entry: Entry) -> bool:
         if entry.kind == "app":
-            return entry.name in apps
+            return entry.name in apps and starts.get(entry.name, entry.time) <= entry.time
         key = (entry.kind, entry.name)
         if entry.kind in ("task", "rollout"):
             key = ("service", entry.name.partition(".")[0])

@@ -4,14 +4,16 @@ It checks the changes rather than the request, so it covers every route: updates
 stacks and apps.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
 from manager.access.one_off_rights import check_not_disguised, origin_spec, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
+from manager.admission import former_privileges
 from manager.admission.admin_only_records import withholding_records
 from manager.admission.app_write_checks import AppLimits
+from manager.admission.bound_files import CONFIG, BoundFiles, Source, sources_of
 from manager.admission.host_resources import HostResources
 from manager.admission.missing_grants import GrantCheck, changed_specs
 from manager.automation.review_apps.rights import check_writes, written_review_app
@@ -54,6 +56,7 @@ from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, secret_and_config_ids
 from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.ids import ConfigID
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
@@ -84,7 +87,28 @@ class StoreLimits:
         if current_plan():
             return records
         operations, now = self._access.operations, self._clock.now()
-        return (*records, *await withholding_records(operations, changes, now))
+        withholding = await withholding_records(operations, changes, now)
+        return (*records, *withholding, *self._privilege_records(changes))
+
+    def _privilege_records(self, changes: Sequence[Change]) -> Iterator[Change]:
+        """Yield the records by which files and requests keep the rights of their service."""
+        if any(isinstance(change.object, Service) for change in changes):
+            after, now, known = Draft(self._view), self._clock.now(), self.known_privileges
+            after.apply(changes)
+            yield from BoundFiles(after, known).recording(changes, now)
+            yield from former_privileges.recording(self._view, after, changes, known, now)
+
+    async def check_files(self, subject: str, sources: Iterable[Source]) -> None:
+        """Reject mounting a privileged service's files; `subject` is like `service web`."""
+        withheld = BoundFiles(self._view, self.known_privileges).withheld(sources)
+        for source, specs in sorted(withheld.items()):
+            config = self._view.config(ConfigID(source.name)) if source.kind == CONFIG else None
+            files = f"the {source.kind} {config.name if config else source.name}"
+            for spec in specs:
+                owner = f"{subject} asks for {files} with files of service {spec.name}"
+                await self._refuse_privileged(f"{owner}, which has", spec)
+            if not specs:
+                refuse(f"{subject} asks for", [f"{files} of a former privileged service"])
 
     async def _admit_caller(self, changes: Sequence[Change]) -> Sequence[Change]:
         """Whoever writes a review app has the rights of a token for that app alone."""
@@ -240,6 +264,8 @@ class StoreLimits:
             if not is_checked:
                 await self._check_new_secrets(before, service)
             await self._check_seeds(before, service)
+            had = sources_of(before.spec) if before else set()
+            await self.check_files(f"service {name}", sources_of(service.spec) - had)
         for conflict in list(route_conflicts(self._view, before, service if stays else None)):
             other = conflict.service.spec
             subject = f"service {name} asks for {conflict.phrase} service {other.name}"

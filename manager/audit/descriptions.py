@@ -20,9 +20,11 @@ from shoal.model.access.records import (
     DeployerImages,
     DeployerSidecar,
     EndedSession,
+    FormerPrivileges,
     PrivateRouteNames,
     SignInLink,
     User,
+    WithheldFiles,
 )
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
@@ -140,6 +142,7 @@ _NOT_LOGGED = (
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar, RestoredService),
+    *(FormerPrivileges, WithheldFiles),
     *(AppImages, PrivateRouteNames, AppArrival, ArrivingServers, DefinitionBackup),
     *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(KnownDirectories, RepositorySizes, FormerRetentions),

@@ -18,11 +18,13 @@ from shoal.model.access.records import (
     DeployerImages,
     DeployerSidecar,
     EndedSession,
+    FormerPrivileges,
     OidcEmailTrust,
     OidcProvider,
     PrivateRouteNames,
     SignInLink,
     User,
+    WithheldFiles,
 )
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
@@ -229,6 +231,7 @@ KINDS = (
     Kind(DataUpgrades, Owner.APP, Lifetime.HISTORY),
     Kind(StopSnapshots, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppBinds, Owner.APP, Lifetime.BIND_VOLUMES),
+    Kind(WithheldFiles, Owner.APP, Lifetime.BIND_VOLUMES, affects_plans=False),
     Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),
     Kind(AppDockerenv, Owner.APP, Lifetime.CUSTOM),
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
@@ -254,6 +257,7 @@ KINDS = (
     Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.OWNER),
     Kind(DeployerSidecar, Owner.SERVICE, Lifetime.OWNER),
+    Kind(FormerPrivileges, Owner.SERVICE, Lifetime.OWNER),
     Kind(RestoredService, Owner.SERVICE, Lifetime.OWNER),
     Kind(AnonymousVolumes, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(ExposedPorts, Owner.SERVICE, Lifetime.OWNER),

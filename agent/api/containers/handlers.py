@@ -1,5 +1,6 @@
 """Handles `/containers`, except for files and for attach, exec and logs."""
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -11,8 +12,9 @@ from agent.api.containers.stdio import terminal_size
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.engine import Engine
 from agent.engine.queries import container_list
-from agent.engine.tasks.trusted_images import TrustPolicy, check_images
-from agent.images.on_disk.name_guard import NameGuard
+from agent.engine.tasks.trusted_images import check_images
+from agent.images.project_files import check_readable
+from agent.images.store import ImageStore
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PRUNE_FILTERS
@@ -20,7 +22,7 @@ from shoal.common.engine_http.versions import Version
 from shoal.model.access.privileges import of_host_config
 from shoal.model.api.routes import docker_routes
 from shoal.model.container import ContainerCreate
-from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
+from shoal.model.errors import ClusterError, Conflict, InvalidArgument, NotFound, Unimplemented
 from shoal.model.volumes.copies_label import check_plain_volume, labels_of
 
 _CONDITIONS = ("", "not-running", "next-exit", "removed")
@@ -29,10 +31,9 @@ _CONDITIONS = ("", "not-running", "next-exit", "removed")
 class ContainerHandlers:
     """Handlers for containers."""
 
-    def __init__(self, engine: Engine, trust: TrustPolicy, names: NameGuard) -> None:
-        self._names = names
+    def __init__(self, engine: Engine, images: ImageStore) -> None:
         self._engine = engine
-        self._trust = trust
+        self._images = images
 
     @handles(docker_routes.CONTAINER_LIST)
     async def list_all(self, call: Call) -> web.StreamResponse:
@@ -52,9 +53,15 @@ class ContainerHandlers:
         ):
             raise InvalidArgument("config cannot be empty in order to create a container")
         self._engine.check_image(request.image, call.text("platform"))
-        await check_images(self._trust, request)
+        mounted = (m.source for m in request.host_config.mounts if m.type == "image")
+        for name in (request.image, *mounted):
+            with suppress(NotFound):  # container creation reports the missing image
+                check_readable(self._images.find(name))
+        await check_images(self._images.trust, request)
         if privilege := next(of_host_config(request.host_config), ""):
-            await self._names.check_use(request.image, f"the container has {privilege[:200]}")
+            await self._images.names.check_use(
+                request.image, f"the container has {privilege[:200]}"
+            )
         for mount in request.host_config.mounts:
             if mount.source not in self._engine.volumes:
                 check_plain_volume(mount.source, labels_of(mount))

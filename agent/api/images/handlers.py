@@ -17,7 +17,7 @@ from agent.image_cleanup.removal import ImageRemoval
 from agent.images.image import Image, parse_rfc3339, unix_seconds
 from agent.images.image_maker import image_config
 from agent.images.platforms import Platform
-from agent.images.project_files import holds_project_files
+from agent.images.project_files import check_readable, holds_project_files
 from agent.images.pull.puller import check_platform
 from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
@@ -68,6 +68,8 @@ class ImageHandlers:
             raise InvalidArgument("names: specify the images to save", field="names")
         platform = _platform(call)
         for name in names:
+            with contextlib.suppress(NotFound):  # a repository's name stands for its tags
+                check_readable(self._store.find(name))
             if platform is not None:
                 check_platform(self._store.find(name), name, platform)
             if "@" in name:
@@ -145,6 +147,7 @@ class ImageHandlers:
         if not repo:
             raise InvalidArgument("repo: a repository name is required", field="repo")
         source = find_in_repository(self._store.find, call.parts["name"])
+        check_readable(source)
         name = with_tag(repo, tag)
         await self._store.tag(call.parts["name"], name)
         self._publish("tag", source, parse_reference(name).tagged().familiar)

@@ -11,6 +11,7 @@ from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.images.image import Image, Origin, platform_of
 from agent.images.platforms import Platform, fits, parse_platform
 from agent.images.progress import run_with_progress
+from agent.images.project_files import check_readable
 from agent.images.pull.puller import check_platform
 from agent.images.repository_check import find_in_repository
 from agent.images.sharing import origin_of
@@ -54,6 +55,7 @@ class BaseImages:
                 await self._images.trust.check(known_as)
                 whose = "a build with grants" if caller_apps() else "an admin's build"
                 await self._images.names.check_use(known_as, f"{whose} uses it")
+        check_readable(image)
         self.keep(image)
         return image
 

@@ -8,6 +8,7 @@ from agent.build.buildkit.client_session import ClientSession
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
 from agent.images.image import Image
+from agent.images.project_files import check_readable
 from agent.images.store import ImageStore
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.privileges import refuse_outside
@@ -66,6 +67,7 @@ class ImageContexts:
             image = self._images.find(manifest.config.digest)
         except NotFound:
             image = await self._add(blobs, manifest, content)
+        check_readable(image)
         self._keep(image.id)
         await self._images.trust.check(image.id)
         return image

@@ -21,7 +21,7 @@ from agent.cluster.reachable_hosts import ReachableHosts
 from agent.images.image import Image, Origin, Progress, RemoteDescriptor
 from agent.images.on_disk.suspects import Suspect
 from agent.images.other_hosts import LastCopies
-from agent.images.project_files import unpacked_files
+from agent.images.project_files import check_task_use, unpacked_files
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
 from proto import images_pb2, images_pb2_grpc
@@ -130,9 +130,11 @@ class NodeImages:
 
     async def check(self, text: str) -> None:
         await self._images.trust.check(text)
+        check_task_use(self._images, text)
 
     async def check_mounted(self, text: str) -> None:
         await self._images.trust.check_mounted(text)
+        check_task_use(self._images, text)
 
     def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
         return unpacked_files(self._images, name)

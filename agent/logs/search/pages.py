@@ -61,7 +61,7 @@ class HostLogs:
         writer, reached, deadline = PageWriter(self._search), "", monotonic() + seconds
         warnings = self._request.warnings
         for at, entry in steps:
-            if not self._search.includes_time(at):
+            if not self._search.includes_time(at) or (entry and self._search.hides(entry)):
                 continue
             if reached and at != reached and (writer.is_full or monotonic() > deadline):
                 yield writer.page(reached, warnings)

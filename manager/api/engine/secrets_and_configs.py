@@ -1,7 +1,11 @@
 """`/secrets` and `/configs`: HTTP handlers over `manager.operations.secrets_and_configs`."""
 
-from aiohttp import web
+from collections.abc import Collection, Iterable
 
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.admission.bound_files import CONFIG, BoundFiles, Source
 from manager.api.backend import Backend
 from manager.api.engine.json_cache import JSONCache
 from manager.api.engine.services import version_of
@@ -14,7 +18,9 @@ from manager.operations.list_filters import (
     list_secrets,
 )
 from manager.operations.lookup import find_config, find_secret
+from manager.state.view import View
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import docker_routes
 from shoal.model.objects import Config, Secret
@@ -28,7 +34,7 @@ class PayloadHandlers:
         self._backend = backend
         memory = backend.operations.memory
         self._secrets = JSONCache(memory, _secret_in_list)
-        self._configs = JSONCache(memory, _config_in_list)
+        self._configs = JSONCache(memory, _shown_config)
 
     @handles(docker_routes.SECRET_LIST)
     async def list_secrets(self, call: Call) -> web.StreamResponse:
@@ -64,13 +70,23 @@ class PayloadHandlers:
     async def list_configs(self, call: Call) -> web.StreamResponse:
         filters = call.filters(CONFIG_FILTERS)
         view = (await self._backend.read(call)).memory
-        listed = ((config, None) for config in list_configs(view, filters))
+        configs = list(list_configs(view, filters))
+        withheld = self._withheld(view, configs)
+        listed = ((config, config.id in withheld) for config in configs)
         return await call.json_list(self._configs.encoded(listed))
 
     @handles(docker_routes.CONFIG_INSPECT)
     async def inspect_config(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
-        return call.json(config_json(find_config(view, call.parts["id"])))
+        config = find_config(view, call.parts["id"])
+        return call.json(_shown_config(config, config.id in self._withheld(view, [config])))
+
+    def _withheld(self, view: View, configs: Iterable[Config]) -> Collection[str]:
+        """Return the IDs of the configs whose data the caller may not read."""
+        if not caller_is_limited():
+            return ()
+        files = BoundFiles(view, self._backend.checks.known_privileges)
+        return {one.name for one in files.withheld(Source(CONFIG, c.id) for c in configs)}
 
     @handles(docker_routes.CONFIG_CREATE)
     async def create_config(self, call: Call) -> web.StreamResponse:
@@ -95,5 +111,5 @@ def _secret_in_list(secret: Secret, _: None) -> Json:
     return secret_json(secret)
 
 
-def _config_in_list(config: Config, _: None) -> Json:
-    return config_json(config)
+def _shown_config(config: Config, is_withheld: bool) -> Json:
+    return config_json(replace(config, data=b"") if is_withheld else config)

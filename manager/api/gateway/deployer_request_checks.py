@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 from yarl import URL
 
+from manager.admission.bound_files import VOLUME, Source
 from manager.admission.deployer_write_checks import StoreLimits
 from manager.admission.host_resources import BUILT_IN_NETWORKS, HostResources
 from shoal.common.aio.pacing import paced
@@ -137,6 +138,7 @@ class RequestLimits:
         async for ports in paced(_published(host)):
             found += self._hosts.reserved_ports(ports)
         refuse("the container asks for", found or await self._hosts.host_volumes(volumes))
+        await self._store.check_files("the container", (Source(VOLUME, v) for v in volumes))
         networks = [host.network_mode, *new.networking_config.endpoints_config]
         refuse("the container asks for", await self._hosts.host_networks(networks))
         try:

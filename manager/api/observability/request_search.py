@@ -4,6 +4,7 @@ from aiohttp import web
 from msgspec.structs import replace
 from typing_extensions import override
 
+from manager.admission.former_privileges import unprivileged_since
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
 from manager.api.observability.log_search import ClusterSearch, search_of
@@ -13,6 +14,7 @@ from manager.state.view import View
 from shoal.common.aio.concurrent import first_error
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.timestamps import format_nanoseconds, to_nanoseconds
 from shoal.model.api.routes.shoal_routes import HOST_REQUEST_SEARCH
 from shoal.model.errors import PermissionDenied
 from shoal.model.ingress.recording import is_exported, recording_of
@@ -29,6 +31,7 @@ async def serve_requests(backend: Backend, call: Call) -> web.StreamResponse:
         services=services,
         prefixes=(),
         owners=None,
+        since=_readable_since(backend, services),
         ended=False,
         skips_archive=False,  # every node is asked, whichever tasks it has
     )
@@ -66,6 +69,19 @@ def _readable(
     return frozenset(readable) or NO_SERVICE, (f"Only {reason}",) if refused else ()
 
 
+def _readable_since(backend: Backend, names: frozenset[str]) -> dict[str, str]:
+    """Hide the requests of earlier services with these names, and of privileged versions."""
+    view, now = backend.operations.memory, backend.clock.now()
+    services = filter(None, map(view.service_named, names if caller_is_limited() else ()))
+    privileges = backend.operations.checks.known_privileges
+    return {
+        service.spec.name: format_nanoseconds(
+            to_nanoseconds(unprivileged_since(view, service, privileges, now))
+        )
+        for service in services
+    }
+
+
 def _notices(view: View) -> tuple[str, ...]:
     """Say why there are no new requests, so that an empty list is not taken for good news."""
     service = proxy_service(view)
@@ -85,7 +101,8 @@ class _RequestSearch(ClusterSearch):
 
     @override
     def _visible(self, page: LogPage) -> LogPage:
-        lines = super()._visible(page).lines
+        # COMPAT(peer 0.8): Its nodes ignore `since`.
+        lines = (line for line in super()._visible(page).lines if not self._search.hides(line))
         return replace(
             page, lines=tuple(replace(line, request=parse_request(line.text)) for line in lines)
         )

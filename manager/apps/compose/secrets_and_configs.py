@@ -131,8 +131,8 @@ def config_of_bind(document: Document, bind: Element) -> tuple[PayloadSpec, Moun
     _check(bind, spec, "configs")
     if b"PRIVATE KEY-----" in data:
         bind.notice(
-            f"{source!r} has a private key and becomes a config, which `docker config inspect`"
-            " shows: list it under secrets instead"
+            f"{source!r} has a private key and becomes a config, which managers store"
+            " unencrypted: list it under secrets instead"
         )
     return spec, MountedFile(
         section="configs",

@@ -123,6 +123,26 @@ class DeployerSidecar(KeyedObject, frozen=True, kw_only=True, gc=False):
     table: ClassVar[str] = "deployer-sidecar"
 
 
+class FormerPrivileges(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """When a service was last privileged. Its name is the service's ID."""
+
+    table: ClassVar[str] = "former-privileges"
+
+    until: datetime
+
+
+class WithheldFiles(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The files that only privileged services of an app have mounted, keyed by the app.
+
+    Attributes:
+        sources: pairs of `config` and an ID, `image` and a digest, or `volume` and a name.
+    """
+
+    table: ClassVar[str] = "withheld-files"
+
+    sources: tuple[tuple[str, str], ...] = ()
+
+
 class DeployerImages(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The images that deployers have tagged in one repository.
 

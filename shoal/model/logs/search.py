@@ -78,6 +78,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         tail: earlier lines than this many of each task may be left out.
         skips_archive: leave out the tasks whose containers were removed.
         owners: also select these tasks, and the canaries and one-off tasks of `services`.
+        since: for some services, the time before which their lines must not be searched.
         keeps_traces: `level` also selects the lines that continue a line of that level.
         lines_before: how many lines of its task to add before each matching line.
         lines_after: how many to add after it.
@@ -99,6 +100,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     tail: Annotated[int, msgspec.Meta(ge=0)] | None = None
     skips_archive: bool = False
     owners: OwnerSelection | None = None
+    since: Mapping[str, str] = {}
     keeps_traces: bool = False
     lines_before: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0
     lines_after: Annotated[int, msgspec.Meta(ge=0, le=MAX_CONTEXT)] = 0
@@ -139,6 +141,9 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         if self.prefixes and not service.startswith(self.prefixes):
             return False
         return (not self.services or service in self.services) and self.task in ("", task)
+
+    def hides(self, line: "LogEntry") -> bool:
+        return line.time < self.since.get(line.task.partition(".")[0], "")
 
     def includes_time(self, time: str) -> bool:
         return time > self.after and (not self.before or time < self.before)

@@ -1,5 +1,6 @@
-"""Deployers may bind project files, but cannot supply files to a privileged service."""
+"""Deployers may bind project files, but can neither supply nor read a privileged service's."""
 
+import base64
 import json
 import ssl
 from collections.abc import AsyncIterator
@@ -8,6 +9,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
+from manager.apps.history.releases import KEPT_VERSIONS
 from shoal import __version__
 from tests.integration.access.port import Port
 from tests.integration.access.test_roles import BIND, IMAGE, service
@@ -97,3 +99,66 @@ async def test_seed_labels_are_validated(port: Port) -> None:
     ):
         status, answer = await port.root.ask("POST", "/services/create", spec)
         assert (status, "VolumeOptions.Labels" in answer["message"]) == (400, True), answer
+
+
+KEY = base64.b64encode(b"private").decode()
+BOUND_KEY = {"type": "bind", "source": "./tls.key", "target": "/key", "read_only": True}
+
+
+def project(**services: dict[str, Any]) -> dict[str, Any]:
+    idle = {"image": IMAGE, "deploy": {"replicas": 0}}
+    document = {"services": {name: idle | keys for name, keys in services.items()}}
+    return {"Document": document, "Files": {"./tls.key": KEY}, "RemoveOrphans": True}
+
+
+async def config_data(port: Port, who: ssl.SSLContext) -> str:
+    _, (listed,) = await port.ask("GET /configs", who)
+    _, inspected = await port.ask(f"GET /configs/{listed['ID']}", who)
+    assert inspected == listed
+    return str(listed["Spec"]["Data"])
+
+
+async def test_bound_file_of_privileged_service_stays_with_admins(port: Port) -> None:
+    deployer, admin = await port.certificate("deployer"), await port.certificate("admin")
+    vpn = {"volumes": [BOUND_KEY], "cap_add": ["NET_ADMIN"]}
+    await deploy(port, admin, project(vpn=vpn))
+    await deploy(port, deployer, project(vpn=vpn, web={}))
+    spec = (await port.root.get("/services/shop_vpn"))["Spec"]
+    reader = service(Configs=spec["TaskTemplate"]["ContainerSpec"]["Configs"])
+    assert [await config_data(port, who) for who in (admin, deployer)] == [KEY, ""]
+    status, answer = await port.ask("POST /services/create", deployer, reader)
+    assert (status, "files of service shop_vpn" in answer["message"]) == (403, True)
+
+    await deploy(port, admin, project(web={}))
+    for number in range(KEPT_VERSIONS + 1):
+        await deploy(port, deployer, project(web={"hostname": f"h{number}"}))
+    assert await config_data(port, deployer) == ""
+    status, answer = await port.ask("POST /services/create", deployer, reader)
+    assert (status, "former privileged service" in answer["message"]) == (403, True)
+
+    await deploy(port, admin, project(vpn=vpn, web={"volumes": [BOUND_KEY]}))
+    assert await config_data(port, deployer) == KEY
+    assert (await port.ask("POST /services/create", deployer, reader))[0] == 201
+
+
+async def test_deployer_cannot_mount_bound_folders_of_privileged_service(port: Port) -> None:
+    deployer, create = await port.certificate("deployer"), "POST /services/create"
+    await deploy(port, await port.certificate("admin"), request(upload("1"), privileged=True))
+    root = seeded("root", upload("2"))
+    root["TaskTemplate"]["ContainerSpec"]["CapabilityAdd"] = ["CAP_NET_ADMIN"]
+    await port.as_root(create, root)
+    volume = {"Type": "volume", "Source": "conf", "Target": "/c"}
+    for spec in (
+        service(Mounts=[{"Type": "image", "Source": upload("1", "e" * 64), "Target": "/c"}]),
+        service(Image=upload("2")),
+        service(Mounts=[volume]),
+        seeded("copy", upload("1"), Source="mine"),
+    ):
+        status, answer = await port.ask(create, deployer, spec)
+        assert (status, "with files of service" in answer["message"]) == (403, True), answer
+    container = {"Image": IMAGE, "HostConfig": {"Binds": ["conf:/c"]}}
+    status, answer = await port.ask("POST /containers/create", deployer, container)
+    assert (status, "with files of service root" in answer["message"]) == (403, True)
+    assert (await port.ask(create, deployer, seeded("own", upload("3"), Source="mine")))[
+        0
+    ] == 201

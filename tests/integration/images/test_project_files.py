@@ -14,9 +14,17 @@ import pytest
 from agent.images.image_maker import ImageMaker
 from agent.images.on_disk import layers
 from agent.images.on_disk.settings import ImageSettings
-from agent.images.project_files import holds_project_files, store_files, unpacked_files
+from agent.images.project_files import (
+    check_readable,
+    check_task_use,
+    holds_project_files,
+    store_files,
+    unpacked_files,
+)
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.apps.files.project_binds import MAX_CONTENT_BYTES, is_uploaded
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied, ResourceExhausted
 from tests.integration.images.signing import REJECT, write_policy
@@ -183,3 +191,16 @@ def test_store_limits_allow_the_largest_bind_mount() -> None:
     headers = settings.layers.members * 2048
     assert MAX_CONTENT_BYTES + headers < min(settings.archive_bytes, settings.layers.bytes)
     assert settings.layers.file >= MAX_CONTENT_BYTES
+
+
+async def test_only_admins_and_tasks_that_name_its_digest_get_an_upload(
+    store: ImageStore,
+) -> None:
+    image = store.find(name := await upload(store))
+    check_readable(image)
+    check_task_use(store, name)
+    with pytest.raises(InvalidArgument, match="holds the files of a project"):
+        check_task_use(store, image.id)
+    deployer = Caller(kind=CallerKind.PERSON, name="ann", role="deployer")
+    with acting_as(deployer), pytest.raises(PermissionDenied, match="only admins"):
+        check_readable(image)

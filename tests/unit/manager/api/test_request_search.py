@@ -82,7 +82,7 @@ async def search(cluster, query: str = "", role: str = "admin") -> tuple[int, di
     [
         ("admin", "app=shop", "shop_web/-1 shop_root/-1 shop_web/0 shop_root/0"),
         ("admin", "service=shoal-ingress", "shoal-ingress/-1 shoal-ingress/0"),
-        ("deployer", "", "blog_web/-1 shop_web/-1 blog_web/0 shop_web/0"),
+        ("deployer", "", "blog_web/0 shop_web/0"),
         ("deployer", "service=shoal-ingress", 403),
         ("deployer", "service=shop_root", 403),
         ("deployer of shop", "", "shop_web/0"),
@@ -101,6 +101,34 @@ async def test_reader_gets_the_requests_of_services_that_they_may_deploy(
         return
     assert " ".join(line["Request"]["Path"][1:] for line in page["Lines"]) == expected
     assert ["shop_root" in text for text in page["Warnings"]] == [True] * (role != "admin")
+
+
+@pytest.mark.parametrize("through_sidecar", [False, True])
+async def test_requests_stay_with_admins_when_a_service_stops_being_privileged(
+    cluster, through_sidecar: bool
+) -> None:
+    async def update(name: str, **fields: object) -> None:
+        shown = await cluster.client.get(f"/services/{name}")
+        path = f"/services/{name}/update?version={shown['Version']['Index']}"
+        status, answer = await cluster.client.ask("POST", path, shown["Spec"] | fields)
+        assert status == 200, answer
+
+    def task(*capabilities: str) -> dict:
+        return {"ContainerSpec": {"Image": "a", "CapabilityAdd": capabilities}}
+
+    if through_sidecar:
+        labels = {"shoal.run.network": "service:shop_web"}
+        spec = {"Name": "vpn", "Labels": labels, "TaskTemplate": task("CAP_NET_ADMIN")}
+        status, answer = await cluster.client.ask("POST", "/services/create", spec)
+        assert status == 201, answer
+        await cluster.client.ask("DELETE", "/services/vpn")
+    else:
+        await update("shop_web", TaskTemplate=task("CAP_NET_ADMIN"))
+    for capabilities in ((), ("CAP_CHOWN",), ()):  # no earlier spec shows the privileges
+        await update("shop_web", TaskTemplate=task(*capabilities))
+    for role, expected in (("admin", 2), ("deployer", 0), ("deployer of shop", 0)):
+        status, page = await search(cluster, "service=shop_web", role)
+        assert (status, len(page["Lines"])) == (200, expected)
 
 
 async def test_empty_list_says_why_nothing_is_recorded(cluster) -> None:
