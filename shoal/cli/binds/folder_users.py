@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from shoal.common.linux.mountinfo import Mount, mount_containing, mounts
 from shoal.common.linux.process_files import process_file
+from shoal.model.errors import FailedPrecondition
 
 _PROC = Path("/proc")
 _CONTAINER_ID = re.compile(r"\b([0-9a-f]{12})[0-9a-f]{52}\b")
@@ -148,5 +149,8 @@ def _open_files() -> list[str]:
             timeout=_LSOF_SECONDS,
         ).stdout
     except subprocess.TimeoutExpired as error:
-        listing = error.stdout or b""
+        raise FailedPrecondition(
+            "cannot tell whether a container writes to the project's files: lsof gave no answer"
+            f" in {_LSOF_SECONDS} seconds. Disconnect network drives that hang, and try again"
+        ) from error
     return os.fsdecode(listing).splitlines()

@@ -153,10 +153,15 @@ def _untracked(top: Path, path: Path, *, ignored: bool) -> Iterator[Path]:
         yield from _untracked(submodule, part, ignored=ignored)
 
 
-def _ignored_names(top: Path) -> list[str]:
-    """Return the paths that match an ignore pattern, also inside untracked directories."""
-    entries = _status(top, top, "--ignored=matching", "--untracked-files=all")
-    return [entry.removeprefix("! ") for entry in entries if entry.startswith("! ")]
+def _ignored_names(top: Path) -> Iterator[str]:
+    """Yield the paths that match an ignore pattern, also in repositories that are not added."""
+    for entry in _status(top, top, "--ignored=matching", "--untracked-files=all"):
+        mark, _, name = entry.partition(" ")
+        if mark == "!":
+            yield name
+        elif mark == "?" and name.endswith("/") and has_repository(inner := top / name):
+            paths = _untracked(inner, inner, ignored=True)
+            yield from (str(path.relative_to(top)) for path in paths)
 
 
 def _differs(top: Path, path: Path, *, untracked: str) -> bool:

@@ -338,6 +338,15 @@ def test_files_from_docker_desktop_are_usable_by_the_container(tmp_path: Path) -
     assert [member.mode for member in members.values()] == [0o755, 0o755, 0o644]
 
 
+def test_unfinished_list_of_open_files_is_no_answer(tmp_path: Path, monkeypatch) -> None:
+    write_files(tmp_path, {"lsof": "#!/bin/sh\nexec sleep 10\n"})
+    (tmp_path / "lsof").chmod(0o755)
+    monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
+    monkeypatch.setattr("shoal.cli.binds.folder_users._LSOF_SECONDS", 0.05)
+    with pytest.raises(FailedPrecondition, match="lsof gave no answer"):
+        FolderUsers().writing_process(tmp_path)
+
+
 def test_only_edits_of_tracked_files_are_uncommitted_changes(tmp_path: Path) -> None:
     commit_files(tmp_path, {"data/a": "1", "other": "1"})
     write_files(tmp_path, {"other": "22", "data/new": ""})

@@ -113,9 +113,10 @@ def test_submodules_and_additional_contexts_lose_their_own_ignored_files(
         "web/settings": "",
     }
     checkout(tmp_path, tracked, {"more/settings": "live", "more/b": ""})
+    checkout(tmp_path / "web/clone", {".gitignore": "local.yml"}, {"local.yml": "live"})
     sent, _ = sent_to_builder(tmp_path, "web")
     assert {"settings", "lib/a"} <= sent
-    assert "lib/local.yml" not in sent
+    assert not {"lib/local.yml", "clone/local.yml"} & sent
     assert sent_to_builder(tmp_path, "more")[0] == {"b"}
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from shoal.cli import consent
 from shoal.cli.__main__ import VERBS, build_parser, main
+from shoal.cli.apps.deploy import last_cluster
 from shoal.cli.apps.deploy.last_cluster import check_cluster
 from shoal.cli.backup.after_restore import conclude_restore
 from shoal.cli.client.command import connect_as_asked
@@ -240,6 +241,14 @@ async def test_folder_that_went_elsewhere_is_confirmed_before_the_default_gets_i
         await deploy(agrees=False)
     assert "to the cluster staging, and now goes to prod" in await deploy()
     assert not await deploy()
+
+
+async def test_unreadable_record_of_folders_stops_the_deploy(two, deploy):
+    await deploy("--cluster staging")
+    (record := last_cluster._file()).unlink()
+    record.mkdir()  # root may read any file
+    with pytest.raises(FailedPrecondition, match="cannot tell to which cluster"):
+        await deploy()
 
 
 async def test_cluster_from_the_environment_is_confirmed_once(two, deploy, monkeypatch):

@@ -14,6 +14,7 @@ import msgspec
 from shoal.cli.apps.progress.display import say
 from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import TokenEndpoint, UnixEndpoint
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, clusters_file, locked
 from shoal.cli.client.selection import named_cluster, readable_clusters, select, state_if_told
 from shoal.cli.consent import ask_for_consent, consent_of
@@ -73,8 +74,11 @@ async def check_cluster(
     if is_on_a_host or is_token:  # there is no other cluster to mean
         return Visit(folder)
     is_saved = isinstance(target, SavedCluster | TokenEndpoint)
+    earlier = _read(must_open=bool(saved.clusters)).get(folder, [])
     if isinstance(target, SavedCluster):
         key = target.id
+    elif earlier and saved.clusters:  # it may be another cluster, so an error must stop
+        key = (await swarm_state(client)).cluster.key
     else:
         key = (await state_if_told(client)).cluster.key
     if not key:
@@ -84,7 +88,7 @@ async def check_cluster(
         cluster = saved.reaching(key)
         return Destination(key, cluster.name if cluster else otherwise)
 
-    new, earlier = destination(key, client.url), _read().get(folder, [])
+    new = destination(key, client.url)
     is_default = is_saved and named_cluster(arguments) is None
     expected = earlier[-1:] if is_default else earlier
     if earlier and saved.clusters and all(old.key != key for old in expected):
@@ -127,9 +131,16 @@ def _file() -> Path:
     return clusters_file(os.environ).with_name("folders.json")
 
 
-def _read() -> _Folders:
+def _read(*, must_open: bool = False) -> _Folders:
     """A missing or damaged file has no folders, and the next deploy replaces it."""
     try:
         return msgspec.json.decode(_file().read_bytes(), type=_Folders)
-    except (OSError, msgspec.MsgspecError, UnicodeError, RecursionError):
+    except (FileNotFoundError, msgspec.MsgspecError, UnicodeError, RecursionError):
+        return {}
+    except OSError as error:
+        if must_open:
+            raise FailedPrecondition(
+                f"cannot tell to which cluster this folder was last deployed: {_file()}:"
+                f" {error.strerror}. Make the file readable, or delete it"
+            ) from error
         return {}

@@ -4,10 +4,13 @@ import argparse
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
+from manager.access.app_views import entry_filter
+from manager.api.observability import host_query
 from manager.ingress.traefik_service import proxy_service
 from shoal.cli.ingress import command
 from shoal.common.engine_http import callers
@@ -129,6 +132,14 @@ async def test_requests_stay_with_admins_when_a_service_stops_being_privileged(
     for role, expected in (("admin", 2), ("deployer", 0), ("deployer of shop", 0)):
         status, page = await search(cluster, "service=shop_web", role)
         assert (status, len(page["Lines"])) == (200, expected)
+
+
+async def test_activity_of_an_earlier_app_of_the_name_is_hidden(cluster) -> None:
+    with callers.acting_as(Caller(kind=CallerKind.PERSON, name="ann", role="viewer of shop")):
+        is_visible = entry_filter(cluster.manager.memory)
+    times = (START - timedelta(days=1), START)
+    entries = (SimpleNamespace(kind="app", name="shop", time=time) for time in times)
+    assert list(map(is_visible, entries)) == [False, True]
 
 
 async def test_empty_list_says_why_nothing_is_recorded(cluster) -> None:
