@@ -5,6 +5,8 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
+from manager.access.app_views import app_starts
+from manager.access.ownership import owner_of
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
 from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
@@ -83,8 +85,21 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
     charts.series.update(percentile_series(times.histograms))
     if not query.services:
         charts.series["disk"] = [minute.memory if minute else None for minute in disk]
+    if since := _readable_since(view, query):
+        hidden = min(count, max(0, since // step - query.first))
+        for name, values in charts.series.items():
+            charts.series[name] = [*[None] * hidden, *values[hidden:]]
     marks = sorted(_deploys(view, query, charts.start), key=lambda mark: mark.time)
     return replace(charts, deploys=tuple(marks))
+
+
+def _readable_since(view: View, query: ChartQuery) -> int:
+    """Return the Unix time before which a limited user's selection was another app's, or 0."""
+    starts = app_starts(view)
+    apps = map(
+        owner_of, filter(None, map(view.service_named, query.services if starts else ()))
+    )
+    return min((int(starts[app].timestamp()) for app in apps if app in starts), default=0)
 
 
 class _ResponseTimes:

@@ -192,3 +192,19 @@ async def test_charts_have_percentiles_and_gaps(cluster) -> None:
     found = await cluster.client.get("/shoal/v1/charts?minutes=2&app=shop")
     assert found["Series"]["response_p50"] == [None, 0.075]
     assert found["Series"]["response_p99"] == [None, 0.0995]
+
+
+async def test_limited_user_gets_no_charts_of_an_earlier_app_of_the_name(cluster) -> None:
+    later = cluster.manager.access.clock.now() + timedelta(minutes=2)
+    await cluster.manager.create(
+        make_service(
+            "next_web", make_spec(name="next_web", labels={APP_LABEL: "next"}), created_at=later
+        )
+    )
+    for app, expected in (("shop", [None, 0.075]), ("next", [None, None])):
+        caller = Caller(kind=CallerKind.PERSON, name="ann", role=f"viewer of {app}")
+        headers = {callers.CALLER: callers.encode_caller(caller)}
+        _, found = await cluster.client.ask(
+            "GET", "/shoal/v1/charts?minutes=2", headers=headers
+        )
+        assert found["Series"]["response_p50"] == expected
