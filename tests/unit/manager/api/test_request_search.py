@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from manager.access.app_views import entry_filter
-from manager.api.observability import host_query
 from manager.ingress.traefik_service import proxy_service
 from shoal.cli.ingress import command
 from shoal.common.engine_http import callers
