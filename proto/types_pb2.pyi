@@ -1705,6 +1705,8 @@ class NetworkService(_message.Message):
     MEMBERS_FIELD_NUMBER: _builtins.int
     HOSTNAME_FIELD_NUMBER: _builtins.int
     IS_LEAVING_FIELD_NUMBER: _builtins.int
+    PRIVATE_NAMES_FIELD_NUMBER: _builtins.int
+    RESERVED_NAMES_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
@@ -1726,6 +1728,10 @@ class NetworkService(_message.Message):
     def fixed_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def members(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def private_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def reserved_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1745,10 +1751,12 @@ class NetworkService(_message.Message):
         members: _abc.Iterable[_builtins.str] | None = ...,
         hostname: _builtins.str = ...,
         is_leaving: _builtins.bool = ...,
+        private_names: _abc.Iterable[_builtins.str] | None = ...,
+        reserved_names: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts_volumes", b"adopts_volumes", "aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "hostname", b"hostname", "is_job", b"is_job", "is_leaving", b"is_leaving", "is_single", b"is_single", "members", b"members", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts_volumes", b"adopts_volumes", "aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "hostname", b"hostname", "is_job", b"is_job", "is_leaving", b"is_leaving", "is_single", b"is_single", "members", b"members", "name", b"name", "network_id", b"network_id", "ports", b"ports", "private_names", b"private_names", "reserved_names", b"reserved_names", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2725,6 +2733,7 @@ class NodeReport(_message.Message):
     TAKEN_PORTS_FIELD_NUMBER: _builtins.int
     TRUST_FIELD_NUMBER: _builtins.int
     LEFT_FIELD_NUMBER: _builtins.int
+    NAME_ORDER_FIELD_NUMBER: _builtins.int
     addr: _builtins.str
     data_path_addr: _builtins.str
     trust: _builtins.str
@@ -2735,6 +2744,8 @@ class NodeReport(_message.Message):
     def tunnel(self) -> _containers.RepeatedCompositeFieldContainer[Global___TunnelKey]: ...
     @_builtins.property
     def taken_ports(self) -> _containers.RepeatedCompositeFieldContainer[Global___TakenPort]: ...
+    @_builtins.property
+    def name_order(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -2745,10 +2756,11 @@ class NodeReport(_message.Message):
         taken_ports: _abc.Iterable[Global___TakenPort] | None = ...,
         trust: _builtins.str = ...,
         left: _builtins.bool = ...,
+        name_order: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["description", b"description"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addr", b"addr", "data_path_addr", b"data_path_addr", "description", b"description", "left", b"left", "taken_ports", b"taken_ports", "trust", b"trust", "tunnel", b"tunnel"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addr", b"addr", "data_path_addr", b"data_path_addr", "description", b"description", "left", b"left", "name_order", b"name_order", "taken_ports", b"taken_ports", "trust", b"trust", "tunnel", b"tunnel"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -91,4 +91,5 @@ class NodeDescriber:
             tunnel=self._network.tunnel_keys,
             taken_ports=self._network.taken_ports,
             trust=self._current.get().trust,
+            name_order=self._network.name_order,
         )

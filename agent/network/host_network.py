@@ -29,6 +29,7 @@ from agent.network.desired_state import (
     IngressPort,
     PortBinding,
 )
+from agent.network.dns.name_order import name_order
 from agent.network.dns.service_discovery import ServiceDiscovery
 from agent.network.forwarding_filter import ForwardingFilter
 from agent.network.host_routes import HostRoutes
@@ -98,6 +99,7 @@ class HostNetwork:
         self._executor: ThreadPoolExecutor | None = None
         self._reconciler: NetworkReconciler | None = None
         self._network_names: Mapping[str, str] = {}
+        self._name_order: tuple[str, ...] | None = None
         self._adopting: set[ServiceID] = set()
         self._networks_changed = asyncio.Event()  # replaced after each change
         self._published: frozenset[str] = frozenset()
@@ -108,6 +110,11 @@ class HostNetwork:
     def network_names(self) -> Mapping[str, str]:
         """Return the names of the cluster's networks by id, as managers assigned them."""
         return self._network_names
+
+    @property
+    def name_order(self) -> tuple[str, ...]:
+        """Return the order of the services that shared a DNS name when the agent started."""
+        return self._name_order or ()
 
     @property
     def gateway_network(self) -> GatewayNetwork | None:
@@ -284,6 +291,8 @@ class HostNetwork:
     async def set_networks(self, networks: ClusterNetworks) -> None:
         """Apply the cluster networks that managers assign; returns when the kernel has them."""
         self._network_names = {key: network.name for key, network in networks.networks.items()}
+        if self._name_order is None:
+            self._name_order = name_order(networks.services.values())
         self._adopting = {s.service_id for s in networks.services.values() if s.adopts_volumes}
         self._networks_changed.set()
         self._networks_changed = asyncio.Event()

@@ -109,6 +109,7 @@ from shoal.model.rollouts import (
     VersionFailure,
 )
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
+from shoal.model.services.network_names import NetworkNames
 from shoal.model.services.rebalancing import RebalancedServices
 from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why, parse_cause
@@ -148,7 +149,7 @@ _NOT_LOGGED = (
     *(KnownDirectories, RepositorySizes, FormerRetentions),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages, RemovedImages),
-    *(RolloutOrder, KeptNetworks, AppOperations),
+    *(RolloutOrder, KeptNetworks, AppOperations, NetworkNames),
     *(GitBranch, GitLog, GitRiskIDs),
     *(ListeningPorts, JobHistory, VersionFailure),
     *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, Migrations, AppRoutes),

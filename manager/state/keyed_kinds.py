@@ -130,6 +130,7 @@ from shoal.model.rollouts import (
     VersionFailure,
 )
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
+from shoal.model.services.network_names import NetworkNames
 from shoal.model.services.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.services.reserved_nodes import ReservedNode
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
@@ -266,6 +267,7 @@ KINDS = (
     Kind(ReservedNode, Owner.TASK, Lifetime.OWNER),
     Kind(UnhealthyMember, Owner.TASK, Lifetime.CUSTOM),  # <app>/<task>
     Kind(NetworkDemand, Owner.NETWORK, Lifetime.OWNER),
+    Kind(NetworkNames, Owner.NETWORK, Lifetime.OWNER),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeHolder, Owner.NODE, Lifetime.OWNER),
     Kind(NodeAhead, Owner.NODE, Lifetime.OWNER),

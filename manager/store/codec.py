@@ -101,6 +101,7 @@ def encode_object(obj: StoredObject) -> bytes:
             taken_ports=(),
             trust="",
             left=False,
+            name_order=(),
             routes=(),
             shares_images=False,
             session=None,

@@ -364,6 +364,7 @@ class Memory(Tables):
                 taken_ports=report.record.taken_ports,
                 trust=report.record.trust,
                 left=report.record.left,
+                name_order=report.record.name_order,
             )
         if session is not None:
             node = msgspec.structs.replace(node, session=session.record)

@@ -298,6 +298,10 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         hostname: of a single task, unless it is a template; it resolves without a task too.
         is_leaving: its spec has left the network, or the project has dropped the service. So
             clients prefer its other networks, and other services that have its names.
+        private_names: its names that another app owns on this network, in lower case. Only its
+            own app resolves them to it.
+        reserved_names: the names of its app's project that another app has on this network. Its
+            app never resolves them to that one.
     """
 
     network_id: NetworkID
@@ -316,6 +320,8 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     members: tuple[str, ...] = ()
     hostname: str = ""
     is_leaving: bool = False
+    private_names: tuple[str, ...] = ()
+    reserved_names: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:

@@ -130,6 +130,8 @@ class NodeReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
     taken_ports: tuple[TakenPort, ...] = ()
     trust: str = ""
     left: bool = False
+    # COMPAT(stored 0.8): The services that shared a DNS name there; the first one answered.
+    name_order: tuple[str, ...] = ()
 
 
 class NodeSession(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -192,6 +194,7 @@ class Node(Object, frozen=True, kw_only=True, gc=False):
     taken_ports: tuple[TakenPort, ...] = ()
     trust: str = ""
     left: bool = False
+    name_order: tuple[str, ...] = ()
     routes: tuple[str, ...] = ()
     # COMPAT(stored 0.7): The alerts' local copy of the managers has it. Nothing reads it.
     shares_images: bool = False

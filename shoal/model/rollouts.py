@@ -124,10 +124,12 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
         timeout: seconds that a service may go without progress; 0 for the defaults.
         starts: it starts stopped services. An edit does not.
         stopped: the app's services that were stopped when it began; another stop ends it.
+        is_of_project: it deploys Compose files.
         is_of_settings: it applies a change of settings, which a rollback would keep.
         changed: it changes something other than starting stopped services.
         ingress_email: if not None, it turns the ingress on for a first domain, with this email.
         known_domains: the app's domains that had a certificate before.
+        own_names: the DNS names of the project's services, including those that do not exist.
         is_held: nothing is left to do until a canary is promoted or aborted.
         earlier: the version and the result of the rollout before it, for a late follower.
         owed: what it has inherited; once it has ended, what it leaves to the next one.
@@ -151,10 +153,12 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     starts: bool = True
     stopped: tuple[str, ...] = ()
     is_rollback: bool = False
+    is_of_project: bool = False
     is_of_settings: bool = False
     changed: bool = True
     ingress_email: str | None = None
     known_domains: tuple[str, ...] = ()
+    own_names: tuple[str, ...] = ()
     notices: tuple[str, ...] = ()
     is_held: bool = False
     result: RolloutResult | None = None

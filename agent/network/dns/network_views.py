@@ -5,7 +5,7 @@ and each service's part of them, are reused while unchanged.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence, Set
 from enum import IntEnum
 
 import msgspec
@@ -16,10 +16,13 @@ from agent.network.dns.task_views import TaskView, reachable_in_app, task_views
 from agent.network.dns.zones import (
     NamedContainer,
     ZonePart,
+    app_hosts_zone,
     app_zone,
     cluster_zone,
     local_zone,
+    reserved_zone,
     service_names,
+    without_names,
     zone_part,
 )
 from agent.network.load_balancing import Backends, virtual_ips, virtual_ips_to
@@ -47,6 +50,8 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         app: the app or stack that created the network; "" for none.
         app_zones: for each app, the zones with only its services, by `Rank`.
+        app_parts: for each app, the records of its services and tasks.
+        reserved: for each app, the names of its project that another app has here.
         app_virtual_ips: per app, virtual IP overrides that let its tasks reach starting tasks.
         tasks: per-task overrides for this node's tasks, by IPv4 address.
         sources: the virtual IP that each address of a single task appears as.
@@ -56,6 +61,8 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     virtual_ips: Mapping[str, Backends] = {}
     app: str = ""
     app_zones: Mapping[tuple[str, Rank], Zone] = {}
+    app_parts: Mapping[str, Sequence[ZonePart]] = {}
+    reserved: Mapping[str, Set[str]] = {}
     app_virtual_ips: Mapping[str, Mapping[str, Backends]] = {}
     tasks: Mapping[str, TaskView] = {}
     sources: Mapping[str, str] = {}
@@ -71,7 +78,8 @@ def lookup_order(
 
     The container's own service, identified by `addresses`, comes first. The app's services and
     then its networks follow, so another app on a shared network cannot shadow a name such as
-    `db`. `replaced` are the addresses in whose place the container has a virtual IP.
+    `db`. A name of the app's project ends there, even if no service of the app answers it.
+    `replaced` are the addresses in whose place the container has a virtual IP.
     """
     if not app:
         return [view.zone for view in views]
@@ -82,6 +90,12 @@ def lookup_order(
         for view in own_first
         if (app, rank) in view.app_zones
     ]
+    if reserved := {name for view in views for name in view.reserved.get(app, ())}:
+        services += (
+            app_hosts_zone(view.zone.network, view.app_parts.get(app, ()), reserved)
+            for view in own_first
+        )
+        services.append(reserved_zone(reserved))
     itself = (
         view.tasks[address].stable_zone if address in replaced else view.tasks[address].zone
         for view in own_first
@@ -149,6 +163,7 @@ class _ServicePart(msgspec.Struct, frozen=True):
     app_virtual_ips: Mapping[str, Backends] = {}
     tasks: Mapping[str, TaskView] = {}
     sources: Mapping[str, str] = {}
+    reserved: tuple[str, ...] = ()
 
 
 class _CachedView(msgspec.Struct, frozen=True):
@@ -226,7 +241,12 @@ def _build_view(
     app_virtual_ips: dict[str, dict[str, Backends]] = {}
     tasks: dict[str, TaskView] = {}
     sources: dict[str, str] = {}
+    app_parts: defaultdict[str, list[ZonePart]] = defaultdict(list)
+    reserved: defaultdict[str, set[str]] = defaultdict(set)
     for part in parts.values():
+        app_parts[part.app].append(part.app_names)
+        if part.reserved:
+            reserved[part.app].update(part.reserved)
         sources.update(part.sources)
         virtual.update(part.virtual_ips)
         by_app[part.app, _rank(part)].append(part.app_names)
@@ -239,6 +259,8 @@ def _build_view(
         virtual_ips=virtual,
         app=network.labels.get(APP_LABEL, ""),
         app_zones={key: app_zone(network, names) for key, names in by_app.items() if key[0]},
+        app_parts=app_parts,
+        reserved=reserved,
         app_virtual_ips=app_virtual_ips,
         tasks=tasks,
         sources=sources,
@@ -270,7 +292,7 @@ def _service_part(
         return before
     names = zone_part(network, service, endpoints)
     if service is None:
-        return _ServicePart(network, service, endpoints, "", names, {}, names)
+        return _removed_service_part(network, endpoints, names, before)
     app_names, app_virtual_ips = names, {}
     if service.app and not any(endpoint.serving for endpoint in endpoints):
         starting = reachable_in_app(endpoints)
@@ -281,7 +303,7 @@ def _service_part(
         service,
         endpoints,
         _app_of(service),
-        names,
+        without_names(names, service.private_names),
         virtual_ips(service, endpoints),
         app_names,
         app_virtual_ips,
@@ -289,7 +311,19 @@ def _service_part(
         # A task connects before it is reported as starting, and while it stops. Once its
         # successor has started, a task on a lost node no longer speaks for the service.
         source_addresses(service, reachable_in_app(endpoints) or endpoints),
+        service.reserved_names,
     )
+
+
+def _removed_service_part(
+    network: str, endpoints: list[NetworkEndpoint], names: ZonePart, before: _ServicePart | None
+) -> _ServicePart:
+    """The tasks of a removed service take and reach no name of another app while they stop."""
+    part = _ServicePart(network, None, endpoints, "", names, {}, names)
+    if before is None or not before.reserved:
+        return part
+    public = without_names(names, before.reserved)
+    return msgspec.structs.replace(part, app=before.app, names=public, reserved=before.reserved)
 
 
 def local_view(

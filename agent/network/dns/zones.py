@@ -4,7 +4,7 @@ The caller caches each service's part while the service and its endpoints are un
 the parts of 1,000 endpoints is much faster than building them.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_network
 from typing import Protocol
 
@@ -139,8 +139,44 @@ def alias_zone(aliases: Mapping[str, tuple[str, ...]]) -> Zone:
     return Zone(network="", names={}, pointers={}, aliases=aliases)
 
 
+def without_names(part: ZonePart, names: Collection[str]) -> ZonePart:
+    """Return a service's records without those for some of its names."""
+    if not names:
+        return part
+    hidden = set(_with_tasks(names))
+    return msgspec.structs.replace(
+        part,
+        services={name: found for name, found in part.services.items() if name not in hidden},
+        hosts={name: found for name, found in part.hosts.items() if name not in hidden},
+        # The name follows `_port._protocol.`.
+        ports={n: found for n, found in part.ports.items() if n.split(".", 2)[2] not in hidden},
+    )
+
+
+def _with_tasks(names: Iterable[str]) -> Iterator[str]:
+    for name in names:
+        yield name
+        yield f"tasks.{name}"
+
+
+def app_hosts_zone(network: str, parts: Sequence[ZonePart], names: Collection[str]) -> Zone:
+    """Return those of the names that one app's tasks have on a network."""
+    chosen = (
+        ZonePart(hosts={name: found for name, found in part.hosts.items() if name in names})
+        for part in parts
+    )
+    return _merge(network, list(chosen), ())
+
+
+def reserved_zone(names: Iterable[str]) -> Zone:
+    """Return a zone that ends the lookups of these names without an address."""
+    return Zone(
+        network="", names=dict.fromkeys(_with_tasks(names), ()), pointers={}, final=True
+    )
+
+
 def cluster_zone(network: AssignedNetwork, parts: Sequence[ZonePart]) -> Zone:
-    """Return a cluster network's zone. If services share a name, the first wins."""
+    """Return a cluster network's zone. If services of one app share a name, the first wins."""
     return _merge(network.name, parts, (pool.subnet for pool in network.subnets))
 
 

@@ -23,6 +23,7 @@ from manager.state.app_operations import admitting_rollout, owed_stops
 from manager.state.caller_rights import account_of, lost_rights
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
+from manager.state.name_owners import project_names
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.apps.backup_or_restore import DataWork, Stage
@@ -74,6 +75,7 @@ def new_rollout(
             sorted(intent.stopped if isinstance(intent, Restore) else {*stopped, *stopping})
         ),
         is_rollback=intent.is_rollback if isinstance(intent, Fix) else bool(target.restores),
+        is_of_project=target.deploy is not None,
         is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),
         changed=plan.version.state is VersionState.UNFINISHED
         or any(step.changes for step in plan.objects)
@@ -81,7 +83,18 @@ def new_rollout(
         or (starts and any(deploy_fills_slots(view, step.before) for step in plan.services)),
         ingress_email=intent.ingress_email,
         known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
+        own_names=_own_names(view, target, plan),
     )
+
+
+def _own_names(view: View, target: Target, plan: DeployPlan) -> tuple[str, ...]:
+    """Return the names of the project or version. Other changes keep those of the app."""
+    stored = view.keyed(AppRollout, plan.version.app)
+    if stored is not None and not (target.deploy or target.restores):
+        return stored.own_names
+    unchosen = target.deploy.unchosen if target.deploy else ()
+    written = (step.spec for step in plan.services if step.action is not Action.REMOVE)
+    return project_names((*written, *unchosen))
 
 
 def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:

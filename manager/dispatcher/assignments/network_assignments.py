@@ -18,9 +18,11 @@ from manager.dispatcher.assignments.networks import (
     network_service,
     underlay_of,
 )
+from manager.dispatcher.assignments.shared_names import with_name_owners
 from manager.dispatcher.assignments.task_identity import GroupsByApp, TaskIdentities
 from manager.ingress.handover import orphans_of
 from manager.state.lifecycle.expected_ports import listening_of
+from manager.state.name_owners import with_changed_owners
 from manager.state.serving import (
     is_deployed_app,
     is_down,
@@ -92,6 +94,7 @@ class NetworkAssignments:
             affected = set(self._assignments)
         else:
             affected = {network for network in found if network in self._assignments}
+        affected.update(n for n in with_changed_owners(event, view) if n in self._assignments)
         if isinstance(obj, Service):
             is_late = event.before is None and bool(view.tasks_of_service(obj.id))
             affected.update(self._networks_listing(obj.id, is_late=is_late))
@@ -201,7 +204,8 @@ class NetworkAssignments:
                 built[task.id] = built_endpoint
         self._built[identity] = built
         groups = self._groups.pop(identity, {})
-        services = list(_services(view, network, built.values(), groups))
+        listed = list(_services(view, network, built.values(), groups))
+        services = with_name_owners(view, network, listed)
         if any(service.holding for service in services):
             self._groups[identity] = groups
         return NetworkAssignment(
@@ -347,7 +351,7 @@ def _may_await_sidecars(view: View, known: _BuiltEndpoint) -> bool:
 
 def _services(
     view: View, network: Network, built: Iterable[_BuiltEndpoint], groups: GroupsByApp
-) -> Iterable[NetworkService]:
+) -> Iterable[tuple[Service, NetworkService]]:
     """Yield the services on the network, and those that left but have tasks there."""
     named = {service.id: service for service in view.services_on_network(network.id)}
     listed_for_tasks: dict[ServiceID, Service] = {}
@@ -364,6 +368,6 @@ def _services(
             listed = network_service(view, service, network.id, app)
             if listening_of(view, service.spec).is_new:  # its clients may be ready before it
                 listed = msgspec.structs.replace(listed, holding=True)
-            yield identities.added_to(listed, service)
+            yield service, identities.added_to(listed, service)
         else:
-            yield network_service(view, service, network.id)
+            yield service, network_service(view, service, network.id)

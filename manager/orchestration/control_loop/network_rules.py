@@ -12,6 +12,7 @@ from manager.orchestration.control_loop import (
 )
 from manager.orchestration.control_loop.service_rules import node_changed
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
+from manager.state.name_owners import with_changed_owners
 from manager.state.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.changes import Event
@@ -24,6 +25,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState
 
 
@@ -115,6 +117,18 @@ def service_virtual_ips(event: Event, view: View) -> Iterable[str]:
 
 def network_ids(view: View) -> Iterable[str]:
     return [network.id for network in view.networks()]
+
+
+@on_change_of(Service, AppRollout, Node)
+def name_owners(event: Event, view: View) -> Iterable[str]:
+    """Wake a changed service's networks, or all shared ones if a name may get another owner."""
+    sides = (event.before, event.after)
+    if isinstance(event.object, Service):
+        specs = [side.spec for side in sides if isinstance(side, Service)]
+        if len(specs) > 1 and specs[0] == specs[1]:
+            return ()
+        return [joined.target for spec in specs for joined in spec.task_template.networks]
+    return with_changed_owners(event, view)
 
 
 @on_change_of(Network)

@@ -12,6 +12,7 @@ from functools import partial
 
 from manager.orchestration.allocator import (
     attachments,
+    name_records,
     networks,
     node_subnets,
     ports,
@@ -236,6 +237,7 @@ TABLE: tuple[Row, ...] = (
         partial(unhealthy_members.decide, has_other_node=movable.has_other_node),
     ),
     Row("networks", network_rules.changed_networks, network_rules.network_ids, networks.decide),
+    Row("DNS names", network_rules.name_owners, network_rules.network_ids, name_records.decide),
     Row(
         "ports",
         network_rules.service_ports,

@@ -153,12 +153,13 @@ async def test_name_clash_on_a_shared_network_gets_a_notice(shop: AppCluster) ->
     await shop.deploy(own)
     assert "clash" not in shop.notices
     await shop.deploy(project(db=on("common"), mail=on("common")) | common, app="blog")
-    (notice,) = shop.notices.splitlines()
-    assert "network common: db is an alias of blog_db and of shop_db; each app's own" in notice
-    await shop.deploy(own)
-    assert "db is an alias of shop_db and of blog_db" in shop.notices
+    assert "clash" not in shop.notices  # the db of shop is not on that network
     await shop.deploy(project(web=on("common")) | common, app="wiki")
-    assert "web is an alias of wiki_web and of shop_web; a lookup there may" in shop.notices
+    (notice,) = shop.notices.splitlines()
+    assert "network common: web is a name of wiki_web and of shop_web." in notice
+    assert "all others reach shop, which had the name first" in notice
+    await shop.deploy(own)
+    assert "web is a name of shop_web and of wiki_web." in shop.notices
 
 
 @simulated
