@@ -10,13 +10,15 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.orchestration.tasks.slots import OutdatedTasks
+from manager.orchestration.tasks.slots import OutdatedTasks, comparable_template
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests
 from manager.state.view import View, is_stopped
+from shoal.model.apps.scale import spec_digest
 from shoal.model.apps.spec_journal import Outcome
 from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import Canary
 from shoal.model.ingress.domain_label import wildcard_of
 from shoal.model.ingress.handovers import (
     AppRoutes,
@@ -32,10 +34,14 @@ from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import TaskSpec
 
 _PROVEN = (Outcome.WORKED, Outcome.SILENT, Outcome.IDLE)
 _KEPT = "!kept"
 """Ends the name of a kept router or middleware, if the service now uses that name too."""
+
+
+Releases = Collection[str] | None
 
 
 class Claim(NamedTuple):
@@ -210,6 +216,61 @@ def waiting_handovers(view: View, record: AppRoutes) -> list[Handover]:
     return [h for h in record.handovers if not has_switched(view, record, h)]
 
 
+def release_digest(spec: ServiceSpec) -> str:
+    """Return a name for what a spec's tasks run: the image and the container's settings."""
+    container = comparable_template(spec).container_spec
+    template = TaskSpec(container_spec=container and replace(container, labels={}))
+    return spec_digest(ServiceSpec(task_template=template))
+
+
+def by_release(view: View, service: Service, router: Router) -> list[tuple[Router, Releases]]:
+    """Split a router into parts, each with the only releases that may answer; None for all.
+
+    A new release may have turned off its login because the route's next service has one.
+    """
+    record = app_routes(view, app_of(service.spec.labels))
+    parts: list[tuple[Router, Releases]] = []
+    for holder in _waiting_holders(view, record, service) if record else ():
+        if holder.target not in router.rule.targets or router.redirects_to:
+            continue
+        releases = set(holder.releases)
+        if holder.gives_up and holder.target in targets_of(routes_of(service.spec)):
+            releases.add(release_digest(service.spec))
+        if not _has_other_release(view, service, releases):
+            continue
+        moving = " || ".join(map(_rule_text, holder.moving))
+        rule = replace(router.rule, text=f"({router.rule.text}) && ({moving})")
+        parts.append(
+            (replace(router, name=f"{router.name}!old{len(parts)}", rule=rule), releases)
+        )
+        rest = replace(router.rule, text=f"({router.rule.text}) && !({moving})")
+        router = replace(router, rule=rest)
+    return [*parts, (router, None)]
+
+
+def _waiting_holders(view: View, record: AppRoutes, service: Service) -> list[RouteHolder]:
+    return [
+        holder
+        for handover in record.handovers
+        for holder in handover.holders
+        if holder.service == service.spec.name and holder.moving
+        if not has_switched(view, record, handover)
+    ]
+
+
+def _has_other_release(view: View, service: Service, releases: Collection[str]) -> bool:
+    """Whether a task of another release may get the service's requests, now or after a hold."""
+    specs = (service.spec, *serving_specs(view, service))
+    has_canary = view.keyed(Canary, service.id) is not None
+    return has_canary or any(release_digest(spec) not in releases for spec in specs)
+
+
+def serving_specs(view: View, service: Service) -> list[ServiceSpec]:
+    """Return the specs of the service's tasks that get requests."""
+    tasks = (task for task in view.tasks_of_service(service.id) if gets_requests(view, task))
+    return list({task.spec_version: task.service_spec for task in tasks}.values())
+
+
 def routes_in_effect(view: View, services: Iterable[Service], app: str) -> dict[str, Routes]:
     """Return the routes of an app's services by their names, as the ingress serves them."""
     by_name = {service.spec.name: service for service in services}
@@ -224,9 +285,10 @@ def routes_in_effect(view: View, services: Iterable[Service], app: str) -> dict[
     for handover in waiting:
         holding = []
         for holder in (holder for holder in handover.holders if holder.service in own):
-            if holder.target not in own[holder.service]:
+            if holder.target not in own[holder.service] or holder.keeps_login:
                 if holder.kept is None:
                     continue
+                lost.add(Claim(holder.service, holder.target))
                 kept.setdefault((holder.service, holder.kept), set()).add(holder.target)
             holding.append(Claim(holder.service, holder.target))
         lost |= set(_withheld(own, handover.domain, holding))

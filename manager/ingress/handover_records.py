@@ -12,9 +12,13 @@ from manager.ingress.handover import (
     covers,
     is_over,
     orphans_of,
+    release_digest,
     routes_in_effect,
+    serving_specs,
     targets_of,
+    waiting_handovers,
 )
+from manager.ingress.protection import guard_count
 from manager.state.kept_networks import shares_name
 from manager.state.keyed_changes import delete, put
 from manager.state.view import View
@@ -32,7 +36,7 @@ from shoal.model.ingress.handovers import (
     RouteTaker,
     RouteTarget,
 )
-from shoal.model.ingress.routes import route_labels, routes_of
+from shoal.model.ingress.routes import Routes, route_labels, routes_of
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -43,6 +47,7 @@ def handing_over(
     orphans: Collection[str],
     *,
     is_whole: bool,
+    amends: bool,
 ) -> tuple[Change, ...]:
     """Return the change that records the routes which a new rollout moves.
 
@@ -53,6 +58,7 @@ def handing_over(
         orphans: the services that keep running although the project lacks them.
         is_whole: it covers the whole project, so it also ends the handovers to services
             that an earlier rollout has failed to write.
+        amends: it changes the running specs, so an old release stays one.
     """
     plan = _HandoverPlan(view, version.app, written, orphans)
     handovers = {handover.domain: handover for handover in plan.handovers()}
@@ -60,6 +66,9 @@ def handing_over(
     for handover in earlier.handovers if earlier and not is_whole else ():
         if not any(plan.has_claim(taker) for taker in handover.takers):
             handovers.setdefault(handover.domain, handover)
+    for domain in (h.domain for h in earlier.handovers) if earlier and amends else ():
+        if (left := handovers.get(domain)) is not None:
+            handovers[domain] = replace(left, holders=tuple(map(plan.amended, left.holders)))
     record = AppRoutes(
         id=AppRoutes.id_for(version.app),
         app_version=version.number,
@@ -68,6 +77,20 @@ def handing_over(
         labels=tuple(plan.labels),
     )
     return _storing(view, record, handovers.values())
+
+
+def takers_by_holder(
+    view: View, app: str, written: Mapping[str, ServiceSpec | None]
+) -> dict[str, list[str]]:
+    """Return who takes the routes of each service whose written release may not answer them."""
+    takers: dict[str, set[str]] = {}
+    for handover in _HandoverPlan(view, app, written, ()).handovers():
+        for holder in handover.holders:
+            spec = written.get(holder.service)
+            if spec and holder.moving and release_digest(spec) not in holder.releases:
+                others = {taker.service for taker in handover.takers} - {holder.service}
+                takers.setdefault(holder.service, set()).update(others)
+    return {name: sorted(others) for name, others in takers.items()}
 
 
 def _with_orphans(
@@ -132,12 +155,52 @@ class _HandoverPlan:
             if holder.kept is not None
             and holder.target not in self._own.get(holder.service, ())
         }
+        self._waiting = {
+            (handover.domain, Claim(holder.service, holder.target)): holder
+            for handover in (waiting_handovers(view, record) if record else ())
+            for holder in handover.holders
+        }
+        self._logins = self._kept_logins(serving)
+
+    def _kept_logins(self, serving: Mapping[str, Routes]) -> dict[Claim, int]:
+        """Return the routes that lose a login while their service gets another release.
+
+        Each comes with the position of the labels that have the login.
+        """
+        found = {
+            claim: holder.kept
+            for (_, claim), holder in self._waiting.items()
+            if holder.keeps_login and holder.kept is not None and claim in self._now
+        }
+        for claim in sorted((self._now & self._after) - found.keys() - self._kept.keys()):
+            name, target = claim
+            if (spec := self._written.get(name)) is None:
+                continue
+            is_opened = guard_count(routes_of(spec), target) < guard_count(
+                serving[name], target
+            )
+            if is_opened and self._releases(name) != {release_digest(spec)}:
+                found[claim] = self._keep(name)
+        return found
+
+    def _releases(self, name: str) -> set[str]:
+        service = self._services[name]
+        return set(map(release_digest, (service.spec, *serving_specs(self._view, service))))
+
+    def amended(self, holder: RouteHolder) -> RouteHolder:
+        """Let the written spec answer the holder's route, if its present one may."""
+        present, spec = self._services.get(holder.service), self._written.get(holder.service)
+        if not (present and spec) or release_digest(present.spec) not in holder.releases:
+            return holder
+        releases = self._releases(holder.service).intersection(holder.releases)
+        return replace(holder, releases=tuple(sorted({*releases, release_digest(spec)})))
 
     def has_claim(self, taker: RouteTaker) -> bool:
         return taker.target in self._own.get(taker.service, ())
 
     def handovers(self) -> Iterator[Handover]:
         changed = (self._now ^ self._after) | (self._now & self._kept.keys())
+        changed |= self._logins.keys()
         for domain in sorted({claim.target[0] for claim in changed}):
             urls = {c.target for c in self._now | self._after if c.target[0] == domain}
             takers = {claim for url in urls for claim in self._takers(url)}
@@ -145,7 +208,10 @@ class _HandoverPlan:
             if takers:
                 yield Handover(
                     domain=domain,
-                    holders=tuple(self._holder(claim, domain) for claim in sorted(holders)),
+                    holders=tuple(
+                        self._limited(self._holder(claim, domain), domain, urls)
+                        for claim in sorted(holders)
+                    ),
                     takers=tuple(map(self._taker, sorted(takers))),
                 )
 
@@ -153,7 +219,7 @@ class _HandoverPlan:
         now, after = best_claims(self._now, url), best_claims(self._after, url)
         servers = {claim.service for claim in now}
         is_same = servers == {claim.service for claim in after}
-        if not now or (is_same and now.isdisjoint(self._kept)):
+        if not now or (is_same and now.isdisjoint((*self._kept, *self._logins))):
             return set()
         return {claim for claim in after if claim.service not in servers} or after
 
@@ -170,9 +236,33 @@ class _HandoverPlan:
         holder = replace(holder, gives_up=claim not in self._after)
         if not best_claims(self._after, claim.target):
             return holder
+        if claim in self._logins:
+            return replace(holder, kept=self._logins[claim], keeps_login=True)
         if claim in self._kept:
             return replace(holder, kept=self._kept[claim])
         return replace(holder, kept=self._keep(claim.service)) if holder.gives_up else holder
+
+    def _limited(
+        self, holder: RouteHolder, domain: str, urls: Collection[RouteTarget]
+    ) -> RouteHolder:
+        """Add the requests that the holder loses, and the releases that may answer them."""
+        claim, name = Claim(holder.service, holder.target), holder.service
+        earlier = self._waiting.get((domain, claim))
+        # The releases of an earlier rollout that still waits are not the old ones.
+        releases = set(earlier.releases if earlier else ()) or self._releases(name)
+        moving = [
+            url
+            for url in sorted(urls)
+            if claim in best_claims(self._now, url)
+            if (after := best_claims(self._after, url))
+            if all(other.service != name for other in after)
+        ]
+        if not moving and earlier and claim in self._kept and claim in self._after:
+            moving = list(earlier.moving)  # it gets the route back, but has tasks without it
+            releases.add(release_digest(self._written.get(name) or self._services[name].spec))
+        if not moving:
+            return holder
+        return replace(holder, moving=tuple(moving), releases=tuple(sorted(releases)))
 
     def _keep(self, name: str) -> int:
         """Add a service's present labels to `labels`; return their position."""

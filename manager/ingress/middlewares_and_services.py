@@ -6,13 +6,13 @@ its app's, else that of the oldest service that has one, so a new service never 
 Names that a user who is limited to apps wrote count only inside the app.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from manager.ingress.backends import servers_of
 from manager.ingress.domain_ownership import Routed
-from manager.ingress.handover import kept_labels
+from manager.ingress.handover import Releases, kept_labels, release_digest
 from manager.state.replicas import is_closed, may_sleep
 from manager.state.serving import holds_routed_requests
 from manager.state.view import View
@@ -137,12 +137,28 @@ class Definitions:
             raise ValueError(f"the {kind} {name} of {service.spec.name} has an invalid label")
         return service, options
 
-    def backend(self, name: str, user: Service) -> str:
-        """Add a backend; return its name for Traefik."""
+    def backend(self, name: str, user: Service, releases: Releases = None) -> str:
+        """Add a backend; return its name for Traefik. `releases` limits the tasks of `user`."""
         if name == NO_SERVICE:
             return name
         service, options = self._find("service", name, user)
-        return self._add_backend(name, service, options)
+        key = self._add_backend(name, service, options)
+        if releases is None or service is not user:
+            return key
+        return self._add_old_backend(key, releases)
+
+    def _add_old_backend(self, usual: str, releases: Collection[str]) -> str:
+        """Copy a backend with the tasks of some releases. It has no hold and no canary."""
+        service, name, options = self.origins[usual]
+        tasks = self._view.tasks_of_service(service.id)
+        old = (task for task in tasks if release_digest(task.service_spec) in releases)
+        found = servers_of(self._view, service, name, options, old).entries
+        key = qualified(f"{name}!{'-'.join(sorted(releases))}", service)
+        balancer = dict(self.services[usual]["loadBalancer"])
+        servers = [server for server in balancer.pop("servers", ()) if server in found]
+        self.services[key] = {"loadBalancer": balancer}
+        self.add_servers(key, servers)
+        return key
 
     def _add_backend(self, name: str, service: Service, options: Options) -> str:
         key = qualified(name, service)

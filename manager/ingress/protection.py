@@ -17,6 +17,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.domain_label import DomainRoute
+from shoal.model.ingress.handovers import RouteTarget
 from shoal.model.ingress.routes import AREA_MARK, HTTPS, NO_SERVICE, Router, Routes
 from shoal.model.ingress.rule_parts import Condition, at_host, host_matchers, without_matchers
 from shoal.model.ingress.rules import MAX_RULE, Rule, host_rule
@@ -66,6 +67,19 @@ class _Chain(NamedTuple):
 
 def _is_guard(options: Options | None) -> bool:
     return options is None or not _GUARDS.isdisjoint(options)
+
+
+def guard_count(routes: Routes, target: RouteTarget) -> int:
+    """Count the middlewares in a service's labels that may keep visitors off a route."""
+    names = {
+        name
+        for router in routes.routers
+        if target in router.rule.targets
+        for source in (router, *router.peers)
+        for name in source.middlewares
+    }
+    found = map(routes.middlewares.get, names)
+    return sum(_is_guard(options) or "chain" in (options or {}) for options in found)
 
 
 def _helps(options: Options | None) -> bool:

@@ -17,7 +17,14 @@ from manager.ingress.domain_ownership import (
     served_services,
     taken_hosts,
 )
-from manager.ingress.handover import app_name, app_routes, unready_takers, waiting_handovers
+from manager.ingress.handover import (
+    Releases,
+    app_name,
+    app_routes,
+    by_release,
+    unready_takers,
+    waiting_handovers,
+)
 from manager.ingress.maintenance import add_maintenance_pages
 from manager.ingress.middlewares_and_services import (
     CLOSED,
@@ -76,8 +83,9 @@ class _TableWriter:
             for problem in routes.problems:
                 http.report(service, problem)
             for router in routes.routers:
-                for part in self._parts(service, routes, router):
-                    self._add(service, *part)
+                for whole, middlewares in self._parts(service, routes, router):
+                    for part, releases in by_release(self._view, service, whole):
+                        self._add(service, part, middlewares, releases)
         self._versions.write()
         add_maintenance_pages(self._view, http)
         for app in map(app_name, self._view.all_keyed(AppRoutes)):
@@ -139,14 +147,17 @@ class _TableWriter:
             return [Part(replace(router, backend=""), ())]
         return whole if parts is None else parts
 
-    def _add(self, service: Service, router: Router, middlewares: Sequence[Use]) -> None:
+    def _add(
+        self, service: Service, router: Router, middlewares: Sequence[Use], releases: Releases
+    ) -> None:
         hosts = router.rule.hosts
         for problem in (
             *taken_hosts(self._owners, service.spec, hosts),
             *reserved_hosts(self._view, hosts),
         ):
             self._http.report(service, problem)
-        rule, target = self._rule(service, router), self._target(service, router, middlewares)
+        rule = self._rule(service, router)
+        target = self._target(service, router, middlewares, releases)
         for scheme in router.schemes:
             requests = (scheme, rule, router.priority)
             if not self._claim(requests, service, router, target["service"]):
@@ -191,7 +202,9 @@ class _TableWriter:
             foreign.append(host_rule(reserved).text)
         return f"({rule.text}) && !({' || '.join(foreign)})" if foreign else rule.text
 
-    def _target(self, service: Service, router: Router, middlewares: Sequence[Use]) -> Options:
+    def _target(
+        self, service: Service, router: Router, middlewares: Sequence[Use], releases: Releases
+    ) -> Options:
         if router.redirects_to:
             redirect = self._http.redirect(router.redirects_to, service)
             return {"middlewares": [redirect], "service": NO_SERVICE}
@@ -200,7 +213,7 @@ class _TableWriter:
         try:
             target: Options = {
                 "middlewares": [*self._http.chain(middlewares), RETRY],
-                "service": self._http.backend(router.backend, service),
+                "service": self._http.backend(router.backend, service, releases),
             }
         except ValueError as error:
             self._http.report(service, f"router {router.name.strip(':')}: {error}")

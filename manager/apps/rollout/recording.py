@@ -167,7 +167,9 @@ def moving_routes(
     written = {
         s.spec.name: None if s.action is Action.REMOVE else s.spec for s in plan.services
     }
-    return handing_over(view, plan.version, written, orphans, is_whole=target.is_whole)
+    return handing_over(
+        view, plan.version, written, orphans, is_whole=target.is_whole, amends=target.amends
+    )
 
 
 def _ordering(view: View, rollout: AppRollout, plan: DeployPlan) -> tuple[Change, ...]:

@@ -24,12 +24,19 @@ class RouteHolder(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fals
         gives_up: the new version does not give it this route.
         kept: the position in `AppRoutes.labels` of the labels that keep the route in effect
             while the service's spec lacks it. None if no other route replaces this one.
+        moving: the domains and paths for which another service takes this route's requests.
+        releases: the `release_digest` of each release that may answer those until then.
+        keeps_login: the route stays with the service but loses a login, on which the old tasks
+            may rely. So the `kept` labels hold although the spec has the route.
     """
 
     service: str
     target: RouteTarget
     gives_up: bool = False
     kept: int | None = None
+    moving: tuple[RouteTarget, ...] = ()
+    releases: tuple[str, ...] = ()
+    keeps_login: bool = False
 
 
 class RouteTaker(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

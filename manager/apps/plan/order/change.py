@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
 from manager.ingress.handover import covers, possible_specs, targets_of
+from manager.ingress.handover_records import takers_by_holder
 from manager.orchestration.scheduler.volume_holds import awaits_held_volume
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
@@ -171,6 +172,19 @@ class AppChange:
             for name, taken in self._new_targets.items()
             if name != giver.spec.name
             if any(covers(old, new) or covers(new, old) for old in given for new in taken)
+        }
+
+    @cached_property
+    def awaited_takers(self) -> dict[str, list[str]]:
+        """By service in use whose new release must not answer a route, the route's takers."""
+        written = {
+            name: None if step.action is Action.REMOVE else step.spec
+            for name, step in self.steps.items()
+        }
+        return {
+            name: [taker for taker in takers if taker in self.steps]
+            for name, takers in takers_by_holder(self.view, self.app, written).items()
+            if not self.steps[name].is_dropped and self.is_in_use(self.steps[name])
         }
 
     def _present_targets(self, step: ServiceStep) -> set[RouteTarget]:

@@ -10,6 +10,7 @@ from manager.apps.plan.order.early_requests import (
     kept_route_gap,
     moved_port_gap,
     taken_route_gap,
+    waiting_route_gap,
 )
 from manager.apps.plan.order.stop_first import why_all_stop
 from manager.apps.plan.steps import Action, ServiceStep
@@ -136,7 +137,8 @@ class _Forecast:
     def _early_request_gaps(self, step: ServiceStep) -> Iterator[str]:
         change, kept = self._change, self._drops.orders[step.spec.name].kept
         gaps = (
-            kept_route_gap(change, step, kept),
+            kept_route_gap(change, step, kept)
+            or waiting_route_gap(change, step, is_held=self._known.is_held),
             taken_route_gap(change, step),
             moved_port_gap(change, step),
         )

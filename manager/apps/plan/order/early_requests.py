@@ -14,6 +14,7 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job
 from shoal.model.ids import NetworkID
 from shoal.model.ingress.routes import routes_of
+from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -21,7 +22,7 @@ def kept_route_gap(change: AppChange, step: ServiceStep, kept_networks: NamesByN
     """Return the gap of a service whose new tasks cannot serve a route that it gives away."""
     if step.action is not Action.UPDATE or not change.old_tasks(step):
         return ""
-    ports = _given_up_ports(change, step)
+    ports = given_up_ports(change, step)
     takers = [change.steps[name] for name in sorted(change.route_takers(step))] if ports else []
     if not takers:
         return ""
@@ -35,16 +36,31 @@ def kept_route_gap(change: AppChange, step: ServiceStep, kept_networks: NamesByN
             " cannot reach a task whose networks are all internal. To avoid that, keep another"
             " network for one deploy"
         )
-    for taker in takers:
-        called = change.called_ports(taker, step.spec.name)
-        if called and called.isdisjoint(ports):
-            name = short_name(taker.spec)
-            return (
-                f"its domain fails until {name} is ready, unless its new tasks still listen on"
-                f" port {min(ports)}; {name} calls it on port {min(called)}. To avoid that,"
-                " listen on both ports for one deploy"
-            )
     return ""
+
+
+def waiting_route_gap(change: AppChange, step: ServiceStep, *, is_held: bool) -> str:
+    """Return the gap of a service that gets a new release before its route can move."""
+    name = step.spec.name
+    if not (takers := change.awaited_takers.get(name)):
+        return ""
+    late = [
+        taker
+        for taker in map(change.steps.__getitem__, takers)
+        if taker.spec.name not in step.order.providers and name not in owner_names(taker.spec)
+    ]
+    waits = (wait for other in change.steps.values() for wait in other.depends_on)
+    if late:
+        end = f"{short_name(late[0].spec)} is ready"
+    elif is_held and any(wait.service == name for wait in waits):
+        end = "you promote the deploy"
+    else:
+        return ""
+    return (
+        f"a domain or path that it gives up may be unavailable until {end}, because only its"
+        " old version may answer there. To avoid that, move the route first, and change"
+        f" {short_name(step.spec)} in a later deploy"
+    )
 
 
 def taken_route_gap(change: AppChange, step: ServiceStep) -> str:
@@ -119,7 +135,7 @@ def hidden_name_gap(change: AppChange, step: ServiceStep) -> str:
     return ""
 
 
-def _given_up_ports(change: AppChange, step: ServiceStep) -> set[int]:
+def given_up_ports(change: AppChange, step: ServiceStep) -> set[int]:
     """Return the container ports of the routes that the new spec no longer has."""
     if step.before is None:
         return set()

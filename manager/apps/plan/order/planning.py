@@ -19,6 +19,7 @@ from manager.apps.plan.order.downtime import downtime, may_be_interrupted
 from manager.apps.plan.order.drops import Drops
 from manager.apps.plan.order.migration_waits import with_migration_waits
 from manager.apps.plan.order.refusals import refused_pairs
+from manager.apps.plan.order.route_waits import with_route_waits
 from manager.apps.plan.order.stop_first import gets_first_volume
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
@@ -194,7 +195,8 @@ def _as_start_first(change: Change, names: Container[str]) -> Change:
 def _decide(
     change: AppChange, known: Circumstances
 ) -> tuple[tuple[ServiceStep, ...], list[str]]:
-    steps = with_migration_waits(change, with_providers(change, known))
+    steps = with_route_waits(change, known, with_providers(change, known))
+    steps = with_migration_waits(change, steps)
     change = AppChange(change.view, change.after, steps.values())
     known = _with_room_of_workers(change, known)
     drops = Drops(change, known)

@@ -172,9 +172,9 @@ async def test_service_keeps_a_dropped_domain_until_its_successor_is_ready(
     shop = visitors.shop
     await visitors.begin({"web": site()})
     edge = site("slow") | after("slow", "web")
-    deploying = shop.start(visitors.deploy({"web": "slow", "edge": edge}))
+    deploying = shop.start(visitors.deploy({"web": "one", "edge": edge}))
     await asyncio.sleep(10)
-    assert shop.memory.service_named(f"{APP}_edge") is None
+    assert not shop.running("edge")
     assert A in names_for_certificates(shop.memory)
     assert holds_route(shop.memory, shop.service("web"))
     assert await deploying

@@ -172,9 +172,9 @@ def test_service_that_gives_up_its_domain_and_port_is_announced(
         await shop.deploy(app(web=SITE | {"x-shoal-domain": f"shop.test:{old_port}"}))
         proxy = SITE | {"image": "proxy", "environment": {"UPSTREAM": upstream}}
         expected = (
-            f"web: its domain fails until proxy is ready, unless its new tasks still listen on"
-            f" port {old_port}; proxy calls it on port {called}. To avoid that, listen on both"
-            " ports for one deploy"
+            "web: a domain or path that it gives up may be unavailable until proxy is ready,"
+            " because only its old version may answer there. To avoid that, move the route"
+            " first, and change web in a later deploy"
         )
         gaps = await planned(shop, app(web=image, proxy=proxy))
         assert gaps == ([expected] if called else [])
