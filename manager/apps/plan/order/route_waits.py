@@ -49,10 +49,10 @@ def _needs_update_of(change: AppChange, taker: ServiceStep, holder: ServiceStep)
     called, ports = change.called_ports(taker, name), given_up_ports(change, holder)
     if called and ports and called.isdisjoint(ports):
         return True
-    # The running tasks meet a condition, unless a new image may have to migrate data first.
-    has_new_image = image_of(old) != image_of(holder.spec)
+    # A proxy only needs an answer. Another service may wait for a new image to migrate data.
+    awaits_image = not called and image_of(old) != image_of(holder.spec)
     return any(
-        wait.restart or (has_new_image and wait.condition is not Condition.STARTED)
+        wait.restart or (awaits_image and wait.condition is not Condition.STARTED)
         for wait in taker.depends_on
         if wait.service == name
     )

@@ -76,6 +76,17 @@ async def test_domain_is_closed_if_the_proxy_needs_the_new_release(visitors: Vis
     assert visitors.seen == {A: ["web", "503", "login"]}
 
 
+@visited
+async def test_proxy_that_calls_the_service_goes_before_its_new_image(
+    visitors: Visitors,
+) -> None:
+    await visitors.begin({"web": site()})
+    leaks = watch_leaks(visitors)
+    login = site("slow", environment={"UPSTREAM": "http://web/"}) | after("slow", "web")
+    assert await visitors.deploy({"web": {"image": "two", **OPEN}, "login": login})
+    assert (leaks, visitors.seen) == (set(), {A: ["web", "login"]})
+
+
 @pytest.mark.parametrize("rolls_back", [False, True])
 def test_domain_stays_closed_after_the_proxy_has_failed(rolls_back: bool) -> None:
     @visited
