@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
 from manager.ingress.handover import covers, possible_specs, targets_of
-from manager.ingress.handover_records import takers_by_holder
+from manager.ingress.handover_plan import takers_by_holder
 from manager.orchestration.scheduler.volume_holds import awaits_held_volume
 from manager.orchestration.tasks.slots import OutdatedTasks
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
