@@ -47,7 +47,8 @@ def _needs_update_of(change: AppChange, taker: ServiceStep, holder: ServiceStep)
     if has_fixed_address(old) and has_fixed_address(taker.spec):
         return True
     called, ports = change.called_ports(taker, name), given_up_ports(change, holder)
-    if called and ports and called.isdisjoint(ports):
+    is_other_port = called and ports and called.isdisjoint(ports)
+    if is_other_port and taker.spec.name in change.route_takers(holder):
         return True
     # A proxy only needs an answer. Another service may wait for a new image to migrate data.
     awaits_image = not called and image_of(old) != image_of(holder.spec)

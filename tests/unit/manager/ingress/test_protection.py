@@ -206,7 +206,7 @@ async def test_domain_stays_protected_while_it_waits_for_its_next_service(
     visitors: Visitors,
 ) -> None:
     assert await visitors.deploy({"web": web(PROTECTED, "new.test")})
-    redefined = web({"middlewares.login.compress": "true"}, image="two")
+    redefined = web({"middlewares.login.compress": "true"})
     moving = {"web": redefined, "proxy": web({}, "new.test", image="slow")}
     visitors.shop.start(visitors.deploy(moving))
     await until(lambda: DOMAIN_LABEL not in visitors.shop.service("web").spec.labels)
