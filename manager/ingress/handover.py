@@ -284,7 +284,7 @@ def routes_in_effect(view: View, services: Iterable[Service], app: str) -> dict[
     kept: dict[tuple[str, int], set[RouteTarget]] = {}
     for handover in waiting:
         holding = []
-        for holder in (holder for holder in handover.holders if holder.service in own):
+        for holder in (h for h in handover.holders if h.service in own and not h.is_new):
             if holder.target not in own[holder.service] or holder.keeps_login:
                 if holder.kept is None:
                     continue

@@ -125,6 +125,7 @@ class HandoverPlan:
     def handovers(self) -> Iterator[Handover]:
         changed = (self._now ^ self._after) | (self._now & self._kept.keys())
         changed |= self._logins.keys()
+        changed |= {claim for (_, claim), holder in self._waiting.items() if holder.is_new}
         for domain in sorted({claim.target[0] for claim in changed}):
             urls = {c.target for c in self._now | self._after if c.target[0] == domain}
             takers = {claim for url in urls for claim in self._takers(url)}
@@ -137,6 +138,29 @@ class HandoverPlan:
                         for claim in sorted(holders)
                     ),
                     takers=tuple(map(self._taker, sorted(takers))),
+                )
+            elif new := list(self._new_routes(domain)):
+                claims = (Claim(holder.service, holder.target) for holder in new)
+                yield Handover(
+                    domain=domain, holders=tuple(new), takers=tuple(map(self._taker, claims))
+                )
+
+    def _new_routes(self, domain: str) -> Iterator[RouteHolder]:
+        """Yield the routes that nobody has now, and that an old release must not answer."""
+        for name, target in sorted(self._after):
+            spec = self._written.get(name)
+            if target[0] != domain or spec is None or name not in self._services:
+                continue
+            earlier = self._waiting.get((domain, Claim(name, target)))
+            is_new = not best_claims(self._now, target) or (earlier and earlier.is_new)
+            release = release_digest(spec)
+            if is_new and self._releases(name) != {release}:
+                yield RouteHolder(
+                    service=name,
+                    target=target,
+                    moving=(target,),
+                    releases=(release,),
+                    is_new=True,
                 )
 
     def _takers(self, url: RouteTarget) -> set[Claim]:

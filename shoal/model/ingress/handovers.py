@@ -28,6 +28,8 @@ class RouteHolder(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fals
         releases: the `release_digest` of each release that may answer those until then.
         keeps_login: the route stays with the service but loses a login, on which the old tasks
             may rely. So the `kept` labels hold although the spec has the route.
+        is_new: nobody had the route, and the service gets it with another release. The old one
+            may have no login, so `releases` has only the new one.
     """
 
     service: str
@@ -37,6 +39,7 @@ class RouteHolder(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fals
     moving: tuple[RouteTarget, ...] = ()
     releases: tuple[str, ...] = ()
     keeps_login: bool = False
+    is_new: bool = False
 
 
 class RouteTaker(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

@@ -144,3 +144,13 @@ async def test_dropped_password_stays_until_the_old_tasks_are_gone(visitors: Vis
     assert await visitors.deploy({"web": by_label("slow")})
     assert (leaks, visitors.seen) == (set(), {A: ["web"]})
     assert visitors.router(A)["middlewares"] == ["retry"]
+
+
+@visited
+async def test_new_domain_reaches_only_the_release_with_a_login(visitors: Visitors) -> None:
+    await visitors.begin({"web": {"image": "one", **OPEN}}, A, ADMIN)
+    leaks = watch_leaks(visitors)
+    assert await visitors.deploy({"web": site("slow"), "admin": site(domain=ADMIN)})
+    assert not leaks
+    assert visitors.seen[A] == ["404", "503", "web"]
+    assert "web" not in visitors.seen[ADMIN]
