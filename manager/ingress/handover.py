@@ -28,7 +28,7 @@ from shoal.model.ingress.handovers import (
     RouteTaker,
     RouteTarget,
 )
-from shoal.model.ingress.routes import Router, Routes, reference, routes_of
+from shoal.model.ingress.routes import AREA_MARK, Router, Routes, reference, routes_of
 from shoal.model.ingress.rules import Rule, host_rule
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
@@ -241,7 +241,10 @@ def by_release(view: View, service: Service, router: Router) -> list[tuple[Route
         moving = " || ".join(map(_rule_text, holder.moving))
         rule = replace(router.rule, text=f"({router.rule.text}) && ({moving})")
         parts.append(
-            (replace(router, name=f"{router.name}!old{len(parts)}", rule=rule), releases)
+            (
+                replace(router, name=f"{router.name}{AREA_MARK}release{len(parts)}", rule=rule),
+                releases,
+            )
         )
         rest = replace(router.rule, text=f"({router.rule.text}) && !({moving})")
         router = replace(router, rule=rest)

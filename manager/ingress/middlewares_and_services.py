@@ -22,7 +22,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT, LOCAL_PORT
-from shoal.model.ingress.routes import HTTP, NO_SERVICE, Router, reference
+from shoal.model.ingress.routes import AREA_MARK, HTTP, NO_SERVICE, Router, reference
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
 
@@ -145,15 +145,15 @@ class Definitions:
         key = self._add_backend(name, service, options)
         if releases is None or service is not user:
             return key
-        return self._add_old_backend(key, releases)
+        return self._add_limited_backend(key, releases)
 
-    def _add_old_backend(self, usual: str, releases: Collection[str]) -> str:
+    def _add_limited_backend(self, usual: str, releases: Collection[str]) -> str:
         """Copy a backend with the tasks of some releases. It has no hold and no canary."""
         service, name, options = self.origins[usual]
         tasks = self._view.tasks_of_service(service.id)
-        old = (task for task in tasks if release_digest(task.service_spec) in releases)
-        found = servers_of(self._view, service, name, options, old).entries
-        key = qualified(f"{name}!{'-'.join(sorted(releases))}", service)
+        allowed = (task for task in tasks if release_digest(task.service_spec) in releases)
+        found = servers_of(self._view, service, name, options, allowed).entries
+        key = qualified(f"{name}{AREA_MARK}{'-'.join(sorted(releases))}", service)
         balancer = dict(self.services[usual]["loadBalancer"])
         servers = [server for server in balancer.pop("servers", ()) if server in found]
         self.services[key] = {"loadBalancer": balancer}
