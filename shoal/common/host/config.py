@@ -207,12 +207,29 @@ def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:
     Raises:
         InvalidArgument: the file cannot be read, or a setting is wrong.
     """
-    settings: dict[str, object] = dict(_read_file(file))
-    settings.update({key: value for key, value in flags.items() if value is not None})
+    given = {key: value for key, value in flags.items() if value is not None}
+    stored = _read_file(file)
+    try:
+        return _checked({**stored, **given})
+    except InvalidArgument as error:
+        if str(error) != _refusal_of(given):  # else the flags are wrong without the file too
+            error.args = (f"configuration file {file or DEFAULT_FILE}: {error}",)
+        raise
+
+
+def _refusal_of(settings: Mapping[str, object]) -> str:
+    try:
+        _checked(settings)
+    except InvalidArgument as error:
+        return str(error)
+    return ""
+
+
+def _checked(settings: Mapping[str, object]) -> HostConfig:
     try:
         config = msgspec.convert(settings, HostConfig)
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f"host configuration: {error}") from error
+        raise InvalidArgument(str(error)) from error
     return _validate(_fill_in_defaults(config))
 
 

@@ -28,6 +28,8 @@ _WORDS = {
     **dict.fromkeys(("true", "True", "TRUE"), True),
     **dict.fromkeys(("false", "False", "FALSE"), False),
 }
+_NO_BREAK_SPACE = "\u00a0"
+_MISREAD_INDICATOR = re.compile(rf"(-|\S+:){_NO_BREAK_SPACE}")
 _OCTAL = re.compile(r"[-+]?0[0-7]{1,21}")
 _INTEGER = re.compile(
     r"[-+]?(0x[0-9a-f]{1,16}|0o[0-7]+|0b[01]+|0|[1-9][0-9]{0,19})", re.IGNORECASE
@@ -41,12 +43,15 @@ class YamlDocument(msgspec.Struct, kw_only=True):
     Attributes:
         replaced: paths tagged `!reset` or `!override`, which discard the values of earlier
             files.
+        no_break_spaces: the line of each value that is text only because a no-break space
+            follows its `:` or `-`. Errors about the value name that line.
     """
 
     file: str
     content: dict[str, Any] = {}
     lines: dict[KeyPath, int] = {}
     replaced: list[KeyPath] = []
+    no_break_spaces: dict[KeyPath, int] = {}
 
     def known_part(self, path: KeyPath) -> KeyPath:
         """Return the longest prefix of a path that exists in the document."""
@@ -55,7 +60,10 @@ class YamlDocument(msgspec.Struct, kw_only=True):
         return path
 
     def position(self, path: KeyPath) -> str:
-        return f"{self.file}, line {self.lines.get(self.known_part(path), 1)}"
+        known = self.known_part(path)
+        if line := self.no_break_spaces.get(known):
+            return f"{self.file}, line {line}{no_break_space_hint(_NO_BREAK_SPACE)}"
+        return f"{self.file}, line {self.lines.get(known, 1)}"
 
 
 class _Event(msgspec.Struct, gc=False):
@@ -116,7 +124,8 @@ def _syntax_error(error: Any, text: str, file: str) -> str:
     elif line.startswith("```"):
         sentence += ": remove the Markdown fence"
     # After `key:`, a no-break space causes an error only at the next key.
-    return sentence + no_break_space_hint("".join(lines[max(number - 1, 0) : number + 1]))
+    earlier = [text for text in lines[:number] if text.strip()[:1] not in ("", "#")]
+    return sentence + no_break_space_hint("".join((*earlier[-1:], line)))
 
 
 class _Reader:
@@ -135,7 +144,8 @@ class _Reader:
                 self._document.content = content
                 yield self._document
             elif content is not None:
-                raise self._error(event, "a compose file is a mapping with the key `services:`")
+                sentence = "a compose file is a mapping with the key `services:`"
+                raise self._error(event, sentence + no_break_space_hint(event.value))
             self._document = YamlDocument(file=self._document.file)
 
     def _node(self, event: _Event, depth: int) -> _Node:
@@ -169,6 +179,8 @@ class _Reader:
         event = node.event
         self._check_limits(event, len(path))
         if issubclass(event.kind, yaml.ScalarEvent):
+            if not event.style and _MISREAD_INDICATOR.match(event.value):
+                self._document.no_break_spaces[path] = event.line
             return _scalar(event)
         if issubclass(event.kind, yaml.SequenceStartEvent):
             items = [item for item in node.items if item.event.tag != _RESET]
@@ -209,7 +221,7 @@ class _Reader:
     def _key(self, event: _Event) -> str:
         if not issubclass(event.kind, yaml.ScalarEvent):
             raise self._error(event, "a key must be text: quote a value that starts with `{{`")
-        if event.value.startswith("\u00a0"):
+        if event.value.startswith(_NO_BREAK_SPACE):
             raise self._error(event, f"indent with spaces{no_break_space_hint(event.value)}")
         return event.value
 

@@ -66,6 +66,7 @@ def assert_unavailable(response: aiohttp.ClientResponse) -> None:
 async def assert_page(response: aiohttp.ClientResponse) -> None:
     assert_unavailable(response)
     assert response.content_type == "text/html"
+    assert response.headers["Server"] == "Shoal"
     assert HEADING in await response.text()
 
 

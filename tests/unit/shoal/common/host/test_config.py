@@ -23,6 +23,7 @@ def test_flags_win_over_the_file(tmp_path: Path) -> None:
     ("text", "sentence"),
     [
         ('addres = "10.0.0.1"', "addres"),
+        ('mtu = "1400"', "Expected `int`, got `str`.*mtu"),
         ('address = "host"', "not an IP address"),
         ('address = "10.0.0.1"\nport = 0', "not a port"),
         ('address = "10.0.0.1"\nport = 2378', "share one port"),
@@ -60,8 +61,16 @@ def test_invalid_setting_gets_a_specific_error(
 ) -> None:
     file = tmp_path / "host.toml"
     file.write_text(text)
-    with pytest.raises(InvalidArgument, match=sentence):
+    with pytest.raises(InvalidArgument, match=sentence) as refusal:
         load_config(file, {})
+    assert str(file) in str(refusal.value)
+
+
+def test_file_is_not_blamed_for_a_wrong_flag(tmp_path: Path) -> None:
+    file = tmp_path / "host.toml"
+    file.write_text('address = "10.0.0.1"\nmtu = 1400')
+    with pytest.raises(InvalidArgument, match=r"^mtu 5 must be"):
+        load_config(file, {"mtu": 5})
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
