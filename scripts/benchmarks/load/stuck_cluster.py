@@ -1,8 +1,8 @@
 """Print what a pass of the control loop costs in a cluster whose updates are all stuck.
 
-`stuck_updates.py` runs it with the Python of each version, so it uses only what 0.7 has too.
-The pass follows the crash of an unrelated task, whose room any of the updates may need. It
-includes the wake rules and all deciders that they wake, but no store.
+`stuck_updates.py` runs it with the Python of each version, so it uses only what the last
+release has too. The pass follows the crash of an unrelated task, whose room any of the updates
+may need. It includes the wake rules and all deciders that they wake, but no store.
 """
 
 import json

@@ -7,7 +7,7 @@ docker     `docker compose up --build --wait` of the same change, on one host wi
            Engine, without a proxy and without visitors
 
 The variant `uploads` is the example as it is. `no-volume` lacks the uploads volume, like an app
-that keeps its uploads in S3; 0.7.0 starts a canary only for that variant. Visitors keep their
-cookies, and about a tenth of their requests are POSTs. Ratios are the checkout's time divided
-by the other time. Each command's output and timeline go to standard error.
+that keeps its uploads in S3. Visitors keep their cookies, and about a tenth of their requests
+are POSTs. Ratios are the checkout's time divided by the other time. Each command's output and
+timeline go to standard error.
 """
