@@ -46,17 +46,17 @@ class Fault(Enum):
 
 
 class Owner:
-    """Runs commands, of which one write can be made to fail."""
+    """Runs commands, whose writes can be made to fail."""
 
     def __init__(self, hosts: MeshCluster, monkeypatch: pytest.MonkeyPatch) -> None:
         self.hosts = hosts
-        self._next: tuple[Route, Fault] | None = None
+        self._faults: list[tuple[Route, Fault]] = []
         send = Client.send
 
         async def faulty_send(client: Client, method: str, path: str, **more) -> bytes:
-            if self._next is None or not RouteIndex([self._next[0]]).find(method, path):
+            if not self._faults or not RouteIndex([self._faults[0][0]]).find(method, path):
                 return await send(client, method, path, **more)
-            fault, self._next = self._next[1], None
+            _, fault = self._faults.pop(0)
             if fault is Fault.REFUSED:
                 raise FailedPrecondition("refused")
             if fault is Fault.CTRL_C_DURING:
@@ -74,13 +74,12 @@ class Owner:
 
     def repeat(self, command: str, writes: tuple[Route, ...], fault: Fault) -> None:
         """Run a command until it has met a refusal and `fault` at each write; finish it."""
-        for route in writes:
-            for kind in (Fault.REFUSED, fault):
-                self._next = route, kind
-                main(command.split())
-                assert self._next is None, f"{command} has not reached {route}"
-                if self.hosts.call("m1", "/info")["Swarm"]["NodeID"]:
-                    self.check_quorum()
+        self._faults = [(route, kind) for route in writes for kind in (Fault.REFUSED, fault)]
+        while left := len(self._faults):
+            main(command.split())
+            assert len(self._faults) < left, f"{command} has not reached {self._faults[0]}"
+            if self.hosts.call("m1", "/info")["Swarm"]["NodeID"]:
+                self.check_quorum()
         assert main(command.split()) == 0
         self.check_quorum()
 
