@@ -35,7 +35,7 @@ class Manager:
         self._crashes = crashes
         self.is_started = self.has_taken_over = False
 
-    async def send(self, _method, path, body=None):
+    async def send(self, _method, path, body=None, query=()):
         if path == shoal_routes.RECREATION_START.path():
             self.is_started |= "shop" not in body.except_apps
         self.has_taken_over |= path == shoal_routes.TAKE_OVER.path()

@@ -128,7 +128,7 @@ async def test_scaling_and_draining_a_database_are_risky(api: Api) -> None:
     assert "2 replicas will write to volume shop_data" in risk["Message"]
     source = await edited(client, "replicas: 0", "replicas: 2")
     (planned,) = (await post(client, f"{APP}/preview", source))["Risks"]
-    assert planned | {"ID": ""} == risk  # only a plan's risk is confirmed
+    assert planned == risk
     answer = await update(client, Mode={"Replicated": {"Replicas": 2}})
     assert answer["Warnings"] == [risk["Message"]]
 
