@@ -7,6 +7,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.apps.progress.display import Display
@@ -17,8 +18,9 @@ from shoal.cli.backup.restore_progress import poll_restore
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.from_backup import read_status
-from shoal.cli.cluster.take_over import describe_paused, take_over
+from shoal.cli.cluster.take_over import describe_paused, take_over, take_over_status
 from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.consent import Confirmed, asking_again, confirming
 from shoal.cli.ingress.floating_ip import floating_status
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.error_text import printable
@@ -241,7 +243,9 @@ class RecreatedApps:
             *status.remarks,
         ]
         _print_list("Left to do", remarks)
-        await self._offer_take_over(is_complete=not obstacles, takes_over=takes_over)
+        await asking_again(
+            partial(self._offer_take_over, is_complete=not obstacles, takes_over=takes_over)
+        )
         if obstacles:
             raise FailedPrecondition(
                 "the cluster exists, but not all apps run with their data. Fix what is listed"
@@ -251,17 +255,19 @@ class RecreatedApps:
         return 0
 
     async def _offer_take_over(self, *, is_complete: bool, takes_over: bool) -> None:
-        if not (paused := await Follower().ask(describe_paused, self._client)):
+        status = await Follower().ask(take_over_status, self._client)
+        if not (paused := describe_paused(status)):
             return
+        shown: Confirmed = ()
         print("", *paused, sep="\n", flush=True)
         if is_complete and not takes_over and has_terminal():
             with suppress(FailedPrecondition):
                 await confirm(
                     (), "Is the old cluster gone for good, so that this one takes over?"
                 )
-                takes_over = True
+                takes_over, shown = True, confirming(status.confirmations)
         if is_complete and takes_over:
-            await Follower().ask(take_over, self._client)
+            await Follower().ask(take_over, self._client, shown)
             print("This cluster has taken over: nothing is paused any more.")
         else:
             why = "It has not taken over, because not all apps run. " if takes_over else ""

@@ -28,13 +28,12 @@ async def take_over(client: Client, confirmed: Confirmed = ()) -> None:
     await client.send("POST", TAKE_OVER.path(), query=confirmed)
 
 
-async def describe_paused(client: Client) -> list[str]:
+def describe_paused(status: TakeOverStatus) -> list[str]:
     """Return lines that say what is paused, then warnings; none after the take-over."""
-    status = await _status(client)
     return [*_paused(status), *_warnings(status)] if status.is_pending else []
 
 
-async def _status(client: Client) -> TakeOverStatus:
+async def take_over_status(client: Client) -> TakeOverStatus:
     return await client.get(TAKE_OVER_STATUS.path(), TakeOverStatus)
 
 
@@ -51,7 +50,7 @@ async def run(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _ask_and_take_over(client: Client, arguments: argparse.Namespace) -> int:
-    if not (status := await _status(client)).is_pending:
+    if not (status := await take_over_status(client)).is_pending:
         print("Nothing is paused: this cluster has nothing to take over.")
         return 0
     if has_terminal() and not arguments.yes:

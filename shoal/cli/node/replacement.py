@@ -26,7 +26,6 @@ from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import NODE_REMOVE
 from shoal.model.errors import (
     ClusterError,
-    Conflict,
     ErrorCode,
     FailedPrecondition,
     OutOfSequence,
@@ -180,7 +179,7 @@ async def _remove_lost(
         removal = partial(cluster.send, "POST", NODE_REMOVE.path(id=lost.id), query=confirmed)
         try:
             await write_rest(removal, "The new node has joined")
-        except Conflict as error:
+        except ClusterError as error:
             if error.code != ErrorCode.NEEDS_CONSENT:
                 raise
             raise FailedPrecondition(

@@ -78,6 +78,9 @@ class Recreated:
     async def send(self, *_, query=()):
         await self.apps.call(self.handlers.end_pause, confirmed=[value for _, value in query])
 
+    async def described(self) -> list[str]:
+        return take_over.describe_paused(await self.get())
+
     async def point_at(self, location: str) -> None:
         change = ScheduleChange(
             cron="@hourly", destination=Destination(location=location), credentials=CREDENTIALS
@@ -112,7 +115,7 @@ async def test_pause_is_one_problem_and_backups_continue_after_it(apps) -> None:
     assert apps.problems().keys() <= {"managers"}
     await apps.settle()
     assert (cluster.repository.contents, apps.states()) == (["old", "new"], {"shop_data": "ok"})
-    assert await take_over.describe_paused(cluster) == []
+    assert await cluster.described() == []
 
 
 async def long_after_its_new_ca(apps) -> Recreated:
@@ -202,7 +205,7 @@ async def test_only_a_place_without_the_clusters_backups_ends_their_pause(apps) 
     await cluster.point_at("/own")
     assert not cluster.is_paused
     assert "take-over" in apps.problems()
-    assert "warning" not in " ".join(await take_over.describe_paused(cluster))
+    assert "warning" not in " ".join(await cluster.described())
     await cluster.point_at("/backups")
     assert cluster.is_paused
 
@@ -229,9 +232,9 @@ async def test_command_asks_again_about_a_backup_that_came_during_its_question(a
 @simulated
 async def test_command_warns_of_newer_backups_and_needs_confirmation(apps) -> None:
     cluster = await Recreated.of(apps)
-    assert await take_over.describe_paused(cluster) == ["Paused: backups to /backups"]
+    assert await cluster.described() == ["Paused: backups to /backups"]
     cluster.files["/backups"].append(apps.now() + timedelta(hours=1))
-    assert "old cluster was running" in (await take_over.describe_paused(cluster))[-1]
+    assert "old cluster was running" in (await cluster.described())[-1]
     with (
         patch.object(take_over, "has_terminal", lambda: False),
         pytest.raises(FailedPrecondition, match="--yes"),

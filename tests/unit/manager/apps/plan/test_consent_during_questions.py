@@ -2,6 +2,8 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import msgspec
@@ -12,10 +14,13 @@ from manager.api.apps import removals
 from manager.api.live import node_removal
 from manager.store import kv
 from manager.store.keys import session_key
-from shoal.cli.node import removal
+from shoal.cli.cluster.nodes import inspect_node
+from shoal.cli.consent import confirmation_of, confirming
+from shoal.cli.node import add, removal, replacement
 from shoal.model.api.hosts import HostForecast, Inventory, InventoryItem
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Update
+from shoal.model.errors import FailedPrecondition
 from shoal.model.nodes.reboots import RollingReboot
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
@@ -168,6 +173,30 @@ async def test_dashboard_removes_a_lost_node_only_with_the_ids_of_its_present_ri
         await asyncio.sleep(60)
         assert "shop_orders" in await owner.post(f"nodes/w1/remove?{earlier}", {})
         assert not await owner.post(f"nodes/w1/remove?{await shown()}", {})
+    assert not has_node(shop, "w1")
+
+
+@simulated
+async def test_replacement_removes_a_lost_node_with_the_volumes_that_it_has_shown(
+    shop: AppCluster,
+) -> None:
+    async def replace_node(client, _arguments) -> int:
+        lost = await inspect_node(client, "w1")
+        step = partial(replacement._remove_lost, client, "c", SimpleNamespace(lost=lost))
+        with pytest.raises(FailedPrecondition, match="has changed since you were asked"):
+            await step()
+        risks = await removal.removal_risks(client, [lost])
+        await step(confirmed=confirming(map(confirmation_of, risks)))
+        return 0
+
+    await shop.deploy(app(db=DB))
+    key = session_key(node_named(shop, "w1").id).encode()
+    await shop.manager.kv.txn((), (kv.DeleteRange(key),))
+    await asyncio.sleep(60)
+    async with owner_of(shop) as owner:
+        with patch.object(add, "_add", replace_node):
+            done = await owner.shoal("node add --replace w1")
+    assert done.status == 0, done.output
     assert not has_node(shop, "w1")
 
 
