@@ -112,3 +112,20 @@ async def test_follower_gets_new_logs_and_hears_of_a_traefik_that_records_nothin
     assert ["update --force shoal-ingress" in text for text in first.warnings] == [
         True
     ] * is_old
+
+
+async def test_search_does_not_stop_at_a_match_before_a_services_start(tmp_path: Path) -> None:
+    logs, router = RequestLogs(tmp_path / "requests", SystemClock()), Router()
+    recorder = RequestRecorder(Mock(registry=[]), logs, Mock())
+    router.bind_all(RequestSearchHandler(recorder, "w1"))
+    logs.append({FAILED: [TimedLine(day * DAY, f"ERROR day {day}") for day in (1, 2, 4)]})
+    search = LogSearch(since={"web": "1970-01-04T00:00:00.000000000Z"}, pattern="day", limit=2)
+    query = {"query": msgspec.json.encode(search).decode()}
+    async with EngineServer(router) as server, asyncio.timeout(60):
+        await server.serve_unix(tmp_path / "socket")
+        async with (
+            ClientSession(connector=UnixConnector(str(tmp_path / "socket"))) as session,
+            session.get(f"http://agent{HOST_REQUEST_SEARCH.path()}", params=query) as response,
+        ):
+            page = msgspec.json.decode(await response.content.readline(), type=LogPage)
+    assert ([line.text for line in page.lines], page.next) == (["ERROR day 4"], "")
