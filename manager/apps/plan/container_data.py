@@ -29,9 +29,10 @@ from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import IGNORE_PATHS, PIN_VOLUMES, UNPIN_PATHS
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.volumes.container_data import FoundData
+from shoal.model.volumes.container_data import ContainerData, FoundData
 
 _NAMED = 5
+_SHORT_ID = 12
 _EXPENDABLE = (IGNORE_PATHS, UNPIN_PATHS, PIN_VOLUMES)
 
 _Found = Mapping[str, Sequence[FoundData]]
@@ -262,9 +263,13 @@ def _texts(
 ) -> Iterator[tuple[str, str]]:
     """Yield the ID of each service that loses data or may lose some, and what to say."""
     for key, spec in specs.items():
-        if key in found:
-            describe = _canary if is_candidate(spec.labels) else wording
-            yield key, describe(view, spec, found[key])
+        if key in found and is_candidate(spec.labels):
+            yield (
+                key,
+                _canary(spec, [data for data in search.containers if data.service == key]),
+            )
+        elif key in found:
+            yield key, wording(view, spec, found[key])
         elif nodes := search.silent.get(key):
             text = (
                 "Shoal cannot tell whether its containers have data outside their volumes,"
@@ -282,15 +287,21 @@ def _deletes_containers(step: ServiceStep) -> bool:
     )
 
 
-def _canary(view: View, spec: ServiceSpec, found: Sequence[FoundData]) -> str:
-    del view
+def _canary(spec: ServiceSpec, containers: Sequence[ContainerData]) -> str:
+    """`shoal cp` reaches a candidate only by the IDs of its containers."""
+    found = [finding for data in containers for finding in data.found]
     label = rule.ignoring_label(spec, [data.path for data in found])
-    source = f"{app_of(spec.labels)}/{short_name(spec)}:{found[0].path}"
+    service = short_name(replace(spec, name=origin_name(spec.labels)))
+    copies = [
+        join(("shoal", "cp", "--stopped", data.container[:_SHORT_ID], source, "."))
+        for data in containers
+        for source in (f"{app_of(spec.labels)}/{service}:{own.path}" for own in data.found)
+    ]
     return (
         f"this canary has {rule.described(found)} outside its volumes, and those files are"
-        f" deleted with its containers. To keep them, first copy them, as with"
-        f" `{join(('shoal', 'cp', source, '.'))}`. If they may always be lost, add {label} to"
-        " the deploy.labels of its service"
+        " deleted with its containers. To keep them, first run"
+        f" {first_names([f'`{copy}`' for copy in sorted(copies)], _NAMED)}. If they may"
+        f" always be lost, add {label} to the deploy.labels of {service}"
     )
 
 

@@ -61,7 +61,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--stopped",
         metavar="CONTAINER",
-        help="copy from this stopped container of the service, whose ID `shoal status` names",
+        help="copy from this stopped container of the service, or from that of its canary."
+        " `shoal status` or a stopped command names the ID",
     )
     add_backup_arguments(parser, "copy from")
     add_app_argument(parser)
