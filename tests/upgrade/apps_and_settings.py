@@ -40,6 +40,11 @@ services:
 volumes: {{data: }}
 secrets: {{key: {{file: key.txt}}}}
 """
+_BRIEF_DOMAIN = "brief.localhost"
+_BRIEF = f"""
+services:
+  page: {{image: "demo/web:1", stop_grace_period: 1s, x-shoal-domain: "{_BRIEF_DOMAIN}:80"}}
+"""
 _PATHS = (
     "apps/shop/history",
     "apps/shop/source",
@@ -107,11 +112,17 @@ class AppsAndSettings:
         return found
 
     def check_deploy_through(self, host: str) -> None:
-        """Deploy another app through this manager, and remove it."""
-        compose = "services: {page: {image: 'demo/web:1', stop_grace_period: 1s}}"
-        said = self._shoal("deploy", "--name=brief", "-f", "-", stdin=compose, host=host)
+        """Deploy another app with a domain through this manager, visit it, and remove it."""
+        said = self._shoal("deploy", "--name=brief", "-f", "-", stdin=_BRIEF, host=host)
         assert "Deployed brief version 1" in said
+        served = partial(self._ask, _BRIEF_DOMAIN, self._roots[LOCAL_DOMAIN])
+        eventually(served, lambda done: "demo/web:1" in done.stdout)
         self._shoal("app", "rm", "brief", "--yes", host=host)
+
+    def visit(self) -> None:
+        """Check that the ingress serves one request for the app over HTTPS."""
+        done = self._ask(LOCAL_DOMAIN, self._roots[LOCAL_DOMAIN])
+        assert "demo/web:2" in done.stdout, done.stdout + done.stderr
 
     def check_usable(self) -> None:
         """Check that each kind of data still works."""
@@ -156,12 +167,15 @@ class AppsAndSettings:
 
     def _await_served(self, text: str) -> None:
         """Wait until each domain serves a client that trusts only that domain's CA."""
-        address = self._cluster.hosts["w1"]["address"]
         for domain, root in self._roots.items():
-            command = ["curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", "/dev/stdin"]
-            command += ["--connect-to", f"::{address}:", f"https://{domain}"]
-            ask = partial(subprocess.run, command, input=root, capture_output=True, text=True)
+            ask = partial(self._ask, domain, root)
             eventually(ask, lambda done: text in done.stdout, seconds=120, pause=0.3)
+
+    def _ask(self, domain: str, root: str) -> subprocess.CompletedProcess[str]:
+        address = self._cluster.hosts["w1"]["address"]
+        command = ["curl", "-sS", "-m", "30", "--noproxy", "*", "--cacert", "/dev/stdin"]
+        command += ["--connect-to", f"::{address}:", f"https://{domain}"]
+        return subprocess.run(command, input=root, capture_output=True, text=True)
 
 
 @contextmanager

@@ -98,7 +98,7 @@ SINCE_SIXTH = ("shoal.common.dns.zone_file:_Content",)
 """The same for version 0.6.0. The users of a volume are a mapping, not a struct."""
 
 SINCE_SEVENTH = ("shoal.model.logs.search:TaskOwner",)
-"""The same for version 0.7.0, which seals no new kind of value."""
+"""The same for version 0.7.0, which seals no new kind of value. 0.8.0 adds neither."""
 
 ADDED_IN = {
     (0, 1): FILES,

@@ -6,6 +6,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster, container_of
 from tests.polling import eventually
+from tests.upgrade.connections import repeating
 from tests.upgrade.filled_cluster import MARKS, added_data, blog, cluster, nothing_lost
 from tests.upgrade.switching import take
 from tests.upgrade.versions import TODAY, Version
@@ -99,7 +100,7 @@ def check_both_clients_deploy(cluster: Cluster, data, release: Version, host: st
 def test_upgrade_from_the_last_release_loses_nothing(
     cluster, release, added_data, blog
 ) -> None:
-    with nothing_lost(cluster, blog, added_data):
+    with nothing_lost(cluster, blog, added_data), repeating(added_data.visit):
         cluster.shoal = (str(TODAY.shoal),)
         added_data.check_deploy_through("m1")
         for host in HOSTS:
