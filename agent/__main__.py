@@ -22,6 +22,7 @@ from agent.shutdown import END_SECONDS, exit_after, shut_down, stop_containers
 from agent.task_delays import cancel_waits
 from agent.wiring import build_agent, open_sockets
 from shoal.common import log as logging
+from shoal.common.aio.child_processes import wait_for_children_without_threads
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.stalls import watching_stalls
 from shoal.common.cluster.rpc import disable_fork_handlers
@@ -50,6 +51,7 @@ def main(config: HostConfig, control_fd: int) -> None:
     """
     logging.set_up_logging("agent")
     disable_fork_handlers()
+    wait_for_children_without_threads()
     startup = StartupMemory()
     configured = _configured(config)
     with asyncio.Runner() as runner, ranking_work_below(configured.cgroup_parent):

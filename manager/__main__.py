@@ -47,6 +47,7 @@ from manager.store.kv import KV
 from manager.store.lease import RENEW_SECONDS
 from manager.store.memory import Memory
 from shoal.common import log
+from shoal.common.aio.child_processes import wait_for_children_without_threads
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
@@ -83,6 +84,7 @@ def main(config: HostConfig, control_fd: int) -> None:
     """Run until SIGTERM."""
     log.set_up_logging("manager")
     disable_fork_handlers()
+    wait_for_children_without_threads()
     startup = StartupMemory()
     with asyncio.Runner() as runner, ranking_work_below(config.cgroup_parent):
         resolve_names_in_dedicated_threads(runner.get_loop())

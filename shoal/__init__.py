@@ -22,8 +22,3 @@ def _report_failed_start(
 
 if "LISTEN_PID" in os.environ:  # before any import that a damaged file could break
     sys.excepthook = _report_failed_start
-
-if not sys.flags.no_site:  # `isolated_python` scripts and the log search use no asyncio
-    from shoal import asyncio_timeout_fix
-
-    asyncio_timeout_fix.patch_asyncio_timeout()  # before any Shoal code awaits

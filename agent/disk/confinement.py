@@ -38,7 +38,7 @@ def confine(
     "".encode("idna")  # loads the codecs while they are within reach
     # In the new root, `sys.path` and the directories of packages would hold the user's code.
     sys.meta_path.remove(PathFinder)
-    libc.unshare(libc.CLONE_NEWNS | namespaces)
+    os.unshare(os.CLONE_NEWNS | namespaces)
     libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
     clones = [
         (mount, is_file, libc.clone_mount(mount["source"]))

@@ -5,9 +5,9 @@ variants of it, then 32-bit platforms that it can run.
 """
 
 import re
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.model.errors import InvalidArgument
 

@@ -2,9 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import TypeVar
-
-from typing_extensions import override
+from typing import TypeVar, override
 
 from agent.images.image import Progress
 from shoal.model.errors import ClusterError

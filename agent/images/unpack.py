@@ -329,7 +329,7 @@ def _restrict(target: str, limits: dict[str, Any]) -> None:
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
     resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
     os.umask(0)
-    confine(target, flags=0, namespaces=libc.CLONE_NEWNET | libc.CLONE_NEWIPC)
+    confine(target, flags=0, namespaces=os.CLONE_NEWNET | os.CLONE_NEWIPC)
     header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
     low, high = _CAPABILITIES & 0xFFFFFFFF, _CAPABILITIES >> 32
     sets = (ctypes.c_uint32 * 6)(low, low, 0, high, high, 0)

@@ -66,4 +66,4 @@ def replace_deleted_socket(source: Path, pid: int, target: Path, *, read_only: b
 
 def _enter_mounts_of(pid: int) -> None:
     with open(f"/proc/{pid}/ns/mnt") as namespace:
-        libc.setns(namespace.fileno(), libc.CLONE_NEWNS)
+        os.setns(namespace.fileno(), os.CLONE_NEWNS)

@@ -5,10 +5,10 @@ import hashlib
 from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
+from typing import override
 from weakref import WeakValueDictionary
 
 import msgspec
-from typing_extensions import override
 
 from agent.disk import state_files
 from agent.disk.state_files import StateFiles

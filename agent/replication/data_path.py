@@ -17,10 +17,9 @@ import enum
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
-from typing import Final, Protocol
+from typing import Final, Protocol, override
 
 import msgspec
-from typing_extensions import override
 
 CHUNK: Final = 1 << 20
 """The bytes that one hash covers. Every size is a multiple of it."""

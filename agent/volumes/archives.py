@@ -15,6 +15,7 @@ from pathlib import Path
 from agent.disk import renames
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.copy_watch import note_activity, sync_watched
+from shoal.common.linux import libc
 from shoal.model.errors import FailedPrecondition
 from shoal.model.services.dockerenv import USERS_KEY, Users, format_users, parse_users
 
@@ -85,7 +86,7 @@ async def _tar(
 ) -> AsyncIterator[Process]:
     environment = {"PATH": os.environ.get("PATH", os.defpath), "LC_ALL": "C.UTF-8"}
     # Buffer errors in memory, because the disk may be full.
-    with os.fdopen(os.memfd_create("tar"), "rb") as errors:
+    with os.fdopen(libc.memfd_create("tar"), "rb") as errors:
         async with child_process(
             *((*view, "/usr/bin/env") if view else ()),
             *_TAR,

@@ -12,9 +12,9 @@ import socket
 import tempfile
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from agent.task_delays import MOUNT_SECONDS
 from shoal.common.linux import libc

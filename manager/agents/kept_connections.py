@@ -7,8 +7,7 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-
-from typing_extensions import override
+from typing import override
 
 from shoal.common.engine_http.client import Client, NoResponse, Response, Streams
 from shoal.common.engine_http.client_request import Header, Request

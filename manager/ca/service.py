@@ -5,10 +5,9 @@ changed role takes effect with the next renewal. `manager.daemon.active_manager`
 service to its gRPC server, with the permissions in `ACCESS`.
 """
 
-from typing import Any
+from typing import Any, override
 
 import structlog
-from typing_extensions import override
 
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject

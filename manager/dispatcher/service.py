@@ -8,11 +8,11 @@ certificate identifies its node.
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
+from typing import override
 from urllib.parse import unquote
 
 import grpc.aio
 import structlog
-from typing_extensions import override
 
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
 from manager.dispatcher.draining_updates import DrainingUpdates

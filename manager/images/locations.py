@@ -11,10 +11,9 @@ two. They also share one query for the image's copies.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import asdict
-from typing_extensions import override
 
 from manager.images.hosts import COPIES, NOBODY, Copy, ImageHosts
 from proto import images_pb2, images_pb2_grpc

@@ -14,8 +14,7 @@ its visitors must be assigned again, and the cookie's name never changes.
 import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-
-from typing_extensions import override
+from typing import override
 
 from manager.ingress.backends import servers_of
 from manager.ingress.middlewares_and_services import Definitions

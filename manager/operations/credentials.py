@@ -6,8 +6,7 @@ the `X-Registry-Auth` header; the API never returns it. Agents get it with the s
 """
 
 from collections.abc import Iterator, Mapping
-
-from typing_extensions import override
+from typing import override
 
 from manager.state.view import View
 from manager.store.encryption import Sealer

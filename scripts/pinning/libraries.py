@@ -5,19 +5,19 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
-from itertools import product
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from packaging.requirements import Requirement
 
 from shoal.cli.distribution.install_locked import WITHOUT_WHEEL
-from shoal.cli.distribution.libraries import PYTHON_MINORS, target_flags
+from shoal.cli.distribution.libraries import target_flags
 from shoal.cli.distribution.lock import LOCK, parse_lock
 from shoal.common.host.own_files import ROOT
 from shoal.model.api.packages import ARCHITECTURES
 from shoal.model.errors import NotFound
 
+_PYTHON = (ROOT / ".python-version").read_text().strip()
 _UV = (sys.executable, "-m", "uv")
 _COMPILE = (*_UV, "pip", "compile", "--quiet")
 
@@ -35,7 +35,7 @@ def write_lock(*flags: str) -> None:
     with TemporaryDirectory() as scratch:
         draft = Path(shutil.copy(ROOT / LOCK, scratch))
         command = [*_COMPILE, "pyproject.toml", "--all-extras", "--universal", *flags]
-        command += ["--generate-hashes", f"--python-version=3.{PYTHON_MINORS[0]}"]
+        command += ["--generate-hashes", f"--python-version={_PYTHON}"]
         command += ["--system-certs", "--custom-compile-command=scripts/pins lock"]
         subprocess.check_call([*command, "--output-file", draft], cwd=ROOT)
         check_wheels(draft)
@@ -45,9 +45,9 @@ def write_lock(*flags: str) -> None:
 
 
 def check_wheels(lock: Path) -> None:
-    """Fail unless each library has a wheel for each supported Python and architecture."""
-    for architecture, minor in product(ARCHITECTURES, PYTHON_MINORS):
-        flags = [*target_flags(architecture, minor), f"--no-binary={WITHOUT_WHEEL}"]
+    """Fail unless each library has a wheel for each supported architecture."""
+    for architecture in ARCHITECTURES:
+        flags = [*target_flags(architecture, 15), f"--no-binary={WITHOUT_WHEEL}"]
         subprocess.check_output([*_COMPILE, lock, *flags])
 
 
@@ -60,7 +60,7 @@ def audit(*flags: str) -> None:
     ]
     settings = (
         "/// script",
-        f'requires-python = ">=3.{PYTHON_MINORS[0]}"',
+        f'requires-python = ">={_PYTHON}"',
         f"dependencies = {json.dumps(on_linux)}",
         "///",
     )

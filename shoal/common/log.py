@@ -7,9 +7,7 @@ binds fields with `structlog.contextvars` where a loop begins, and logs fixed te
 import logging
 import sys
 from collections.abc import Sequence
-from typing import Any, TextIO
-
-from typing_extensions import override
+from typing import Any, TextIO, override
 
 # structlog imports these if they are installed. That would cost over 3 MB for coloured
 # tracebacks and green threads, which are not used here.

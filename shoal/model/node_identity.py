@@ -1,9 +1,9 @@
 """Which machine holds a node's identity, and which others have a copy of it. Pure."""
 
 from datetime import datetime
+from typing import override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.model.objects import KeyedObject
 

@@ -10,11 +10,10 @@ compare.
 
 from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import ClassVar
+from typing import ClassVar, override
 
 import msgspec
 from msgspec import field
-from typing_extensions import override
 
 from shoal.model.ids import ClusterID, ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.spec.cluster import ClusterSpec

@@ -9,9 +9,9 @@ import re
 from collections.abc import Iterator
 from enum import Enum
 from functools import cache, lru_cache
+from typing import override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.model.states import TaskState
 

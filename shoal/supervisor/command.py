@@ -6,9 +6,7 @@ import re
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from shoal.common.clock import monotonic
 from shoal.common.cluster.release_check import check_release

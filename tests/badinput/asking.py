@@ -5,10 +5,9 @@ import http.client
 import json
 import socket
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import msgspec
-from typing_extensions import override
 
 SECONDS = 20.0
 

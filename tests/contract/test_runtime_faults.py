@@ -18,6 +18,7 @@ from agent.runtime.oci.spec.process_spec import ExecRequest, exec_process
 from agent.runtime.runtime import ExecSpec, ProbeNotRun
 from shoal.common.aio.concurrent import alongside, run_all
 from shoal.common.clock import SystemClock
+from shoal.common.linux import libc
 from shoal.common.linux.process_files import process_file
 from shoal.model.errors import Unavailable
 from tests.contract.test_runtime import make, parent, program, rootfs, runtime
@@ -122,7 +123,7 @@ async def test_host_errors_pass_for_no_exit_and_lose_none(runtime, make, monkeyp
 
         monkeypatch.setattr(module, name, call)
 
-    fail_every_other(pidfd.os, "pidfd_open")
+    fail_every_other(libc, "pidfd_open")
     fail_every_other(conmon, "read_exit")
     _, bundle = make("sleep", "60")
     await runtime.create(bundle)
@@ -200,12 +201,16 @@ async def test_cancelled_probe_leaves_no_process_or_file(runtime, running):
     assert not list((runtime._settings.root / "probes").iterdir())
 
 
-@pytest.mark.parametrize("call", ["pipe", "pidfd_open"])
-async def test_probe_without_descriptors_leaves_nothing(runtime, running, monkeypatch, call):
+@pytest.mark.parametrize(("module", "call"), [(os, "pipe"), (libc, "pidfd_open")])
+async def test_probe_without_descriptors_leaves_nothing(
+    runtime, running, monkeypatch, module, call
+):
     bundle, process = running
     descriptors, pids = set(os.listdir("/proc/self/fd")), set(pidfd._children(os.getpid()))
     with monkeypatch.context() as patch:
-        patch.setattr(os, call, Mock(side_effect=OSError(errno.EMFILE, "Too many open files")))
+        patch.setattr(
+            module, call, Mock(side_effect=OSError(errno.EMFILE, "Too many open files"))
+        )
         with pytest.raises(OSError, match="Too many"):
             await runtime.probe(bundle.id, process | {"args": ["sleep", "60"]}, 5)
     await until(lambda: set(pidfd._children(os.getpid())) <= pids)

@@ -2,8 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from manager.ingress.dns import zone_jobs
 from manager.ingress.dns.outside import DnsOutside

@@ -4,10 +4,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from datetime import datetime
 from functools import partial
-from typing import Any, NoReturn
+from typing import Any, NoReturn, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector

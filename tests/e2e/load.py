@@ -19,9 +19,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from types import TracebackType
-from typing import Any, NamedTuple, Self
-
-from typing_extensions import override
+from typing import Any, NamedTuple, Self, override
 
 SHORT, LONG, PAUSE, A_REQUEST = 3, 1, 0.01, 5.0
 KEPT = 20

@@ -9,8 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import aclosing, contextmanager
 from functools import partial
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.forming import join_cluster, prepare_host

@@ -7,8 +7,7 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from tests.e2e.cluster import Cluster
 

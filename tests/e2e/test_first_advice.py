@@ -11,9 +11,9 @@ import subprocess
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from shoal.model.api.problems import ProblemKind as Kind
 from tests.advice import Done, Reader, Row, Table

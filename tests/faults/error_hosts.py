@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
-from shoal.common.linux import libc
 from tests.e2e.cluster import build_images
 from tests.faults.hosts import Hosts
 
@@ -54,7 +53,7 @@ def require(
 def _hide_unified_hierarchy() -> None:
     """Move this process to a mount namespace without v2 beside v1, which crun refuses."""
     if os.path.ismount(_UNIFIED):
-        libc.unshare(libc.CLONE_NEWNS)
+        os.unshare(os.CLONE_NEWNS)
         subprocess.run(["mount", "--make-rprivate", "/sys"], check=True)
         subprocess.run(["umount", _UNIFIED], check=True)
         # What crun writes there must not stay in the machine's directory.

@@ -7,9 +7,9 @@ import shlex
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from tests.hosts.shop import EMULATED_HOST, PAGE, print_versions
 from tests.machine.emulated import Machine, running

@@ -8,8 +8,7 @@ import contextlib
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from tests.loopback import free_port
 from tests.machine.image import CHECKOUT, READY, Image

@@ -5,11 +5,10 @@ and a serving task was stopped only after another took over.
 """
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus

@@ -18,9 +18,7 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
 from tempfile import TemporaryDirectory
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from shoal.common.linux.netns import in_namespace
 from tests.loopback import free_port

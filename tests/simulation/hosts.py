@@ -4,11 +4,10 @@ import asyncio
 import random
 from collections.abc import Callable, Container
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, override
 
 from msgspec import json
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.cluster.running_node import RunningNode
 from agent.cluster.session.assignments import NOTHING

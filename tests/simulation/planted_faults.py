@@ -3,10 +3,9 @@
 import asyncio
 from collections.abc import Callable, Iterable
 from datetime import datetime
-from typing import Any
+from typing import Any, override
 
 import msgspec
-from typing_extensions import override
 
 from agent.cluster.tasks.worker import Worker
 from manager.dispatcher.assignment_sender import AssignmentSender

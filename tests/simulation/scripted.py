@@ -2,8 +2,7 @@
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-
-from typing_extensions import override
+from typing import override
 
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE

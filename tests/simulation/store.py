@@ -2,8 +2,7 @@
 
 import random
 from collections.abc import Awaitable, Callable
-
-from typing_extensions import override
+from typing import override
 
 from manager.store import kv
 from tests.doubles.simulated_store import Faults, SimulatedEtcd, SimulatedKV

@@ -2,9 +2,9 @@
 
 import asyncio
 from functools import partial
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.kv import DeleteRange, NoSpace, Prefix, Put

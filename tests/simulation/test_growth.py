@@ -9,10 +9,10 @@ from collections import Counter
 from contextlib import contextmanager
 from functools import cache
 from pathlib import Path
+from typing import override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 import manager
 from manager.dispatcher import collected_wakes

@@ -3,10 +3,10 @@
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable
+from typing import override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.orchestration.control_loop.table import TABLE
 from manager.reboots import orders, requests

@@ -10,9 +10,7 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Coroutine
 from datetime import datetime, timedelta
-from typing import Any, TypeVar
-
-from typing_extensions import override
+from typing import Any, TypeVar, override
 
 from shoal.model.objects import EPOCH
 

@@ -12,9 +12,9 @@ import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from shoal.cli.sandbox import cgroups
 from shoal.common.linux.netns import in_namespace

@@ -6,9 +6,9 @@ are never forwarded.
 """
 
 from collections.abc import Callable
+from typing import override
 
 from aiohttp import web
-from typing_extensions import override
 
 from agent.api.cluster import ClusterGateway
 from shoal.common.engine_http.call import Call

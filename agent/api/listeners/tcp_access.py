@@ -11,10 +11,9 @@ import ssl
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Self
+from typing import Self, override
 
 import structlog
-from typing_extensions import override
 
 from agent.loops import Loop, RunLoop
 from shoal.common.aio.background import TaskOwner

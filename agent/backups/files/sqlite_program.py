@@ -27,7 +27,7 @@ _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
 def main(volume: str, copies: str, mounts: str) -> None:
     libc.die_with_parent()
-    libc.unshare(libc.CLONE_NEWNS)
+    os.unshare(os.CLONE_NEWNS)
     libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
     libc.mount(volume, volume, libc.MS_BIND)
     flags = libc.MS_REMOUNT | libc.MS_BIND | libc.MS_NODEV | libc.MS_NOSYMFOLLOW

@@ -19,7 +19,7 @@ _FLAGS = libc.MS_REMOUNT | libc.MS_BIND | libc.MS_NODEV | libc.MS_NOSUID | libc.
 
 
 def main(mode: str, directory: str, copies: str, instant: str, *command: str) -> None:
-    libc.unshare(libc.CLONE_NEWNS)
+    os.unshare(os.CLONE_NEWNS)
     libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
     libc.mount(directory, directory, libc.MS_BIND)
     libc.mount(None, directory, _FLAGS | (libc.MS_RDONLY if mode == "ro" else 0))

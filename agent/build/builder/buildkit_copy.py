@@ -9,9 +9,9 @@ import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.build.builder.build_client import BuildClient
 from agent.build.builder.copy_plan import Copy, CopyItem

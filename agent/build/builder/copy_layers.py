@@ -24,6 +24,7 @@ from agent.images.written_files import USUAL_PATH_LENGTH, LayerFiles
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.common.linux import libc
 from shoal.model.errors import ResourceExhausted
 
 _PROGRAM = Path(copy_program.__file__)
@@ -136,7 +137,7 @@ def _files_of(directory: Path, members: Sequence[Member]) -> LayerFiles | None:
 async def _run(root: Path, copy: Copy, jobs: Sequence[_Job]) -> tuple[tuple[str, str], ...]:
     """Run `copy_program`, and return the diff id and the digest of each job's archive."""
     with ExitStack() as stack:
-        order = stack.enter_context(os.fdopen(os.memfd_create("order"), "w+b"))
+        order = stack.enter_context(os.fdopen(libc.memfd_create("order"), "w+b"))
         items: dict[int, int] = {}
 
         def prepare() -> None:

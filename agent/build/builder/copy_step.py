@@ -15,9 +15,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from agent.build.builder import context, mounted_image
 from agent.build.builder.context import ContextFiles

@@ -8,11 +8,10 @@ import asyncio
 import itertools
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Self
+from typing import Self, override
 
 import grpc
 import msgspec
-from typing_extensions import override
 
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.list_batching import ListBatcher

@@ -1,8 +1,7 @@
 """The client session of `POST /build?version=2`, extended with data from the request."""
 
 from collections.abc import AsyncIterable, AsyncIterator, Mapping
-
-from typing_extensions import override
+from typing import override
 
 from agent.build.buildkit.client_session import ClientSession
 from shoal.model.formats.registry_auth import RegistryAuth, auth_for

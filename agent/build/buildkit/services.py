@@ -3,10 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import grpc
-from typing_extensions import override
 
 from agent.build.builder.cache.usage import BuildCacheUsage
 from agent.build.builder.runnable_platforms import runnable_platforms

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from pathlib import Path
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.model.apps.listening_ports import lasting_ports
 from shoal.model.formats.addresses import host_and_port

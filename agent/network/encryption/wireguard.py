@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 from agent.network.netlink import link_requests
 from agent.network.netlink.channel import Channel
 from shoal.common.clock import monotonic
+from shoal.common.linux.new_session import spawn_in_new_session
 from shoal.model.errors import FailedPrecondition, Internal
 
 _SOCKETS = Path("/run/wireguard")
@@ -107,16 +108,10 @@ class WireGuard:
             raise FailedPrecondition(
                 f"{self._needed_by} WireGuard, which this host's kernel lacks: {_INSTALL_HINT}"
             )
-        # setsid: it must outlive the agent. `-f`: it stays our child, so we see its exit code.
-        running = os.posix_spawn(
-            program,
+        # It must outlive the agent. `-f`: it stays our child, so we see its exit code.
+        running = spawn_in_new_session(
             [program, "-f", name],
             {"PATH": os.environ.get("PATH", ""), "WG_I_PREFER_BUGGY_USERSPACE": "1"},
-            file_actions=[
-                (os.POSIX_SPAWN_OPEN, descriptor, os.devnull, os.O_RDWR, 0)
-                for descriptor in range(3)
-            ],
-            setsid=True,
         )
         self._programs[name] = running
         deadline = monotonic() + _COMMAND_SECONDS

@@ -10,10 +10,9 @@ import os
 import re
 import select
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import Any, ClassVar, override
 
 import structlog
-from typing_extensions import override
 
 from agent.runtime.oci.oci_program import OciProgram
 from agent.runtime.oci.spec.seccomp_bpf import compile_bpf

@@ -17,6 +17,7 @@ from pathlib import Path
 import msgspec
 
 from agent.runtime.host_errors import despite_host_errors
+from shoal.common.linux import libc
 from shoal.common.linux.process_files import START_TIME, STATE
 
 _GONE = (FileNotFoundError, ProcessLookupError)
@@ -146,7 +147,7 @@ class Process:
         if self._fd < 0:
             return False
         try:
-            signal.pidfd_send_signal(self._fd, number)
+            libc.pidfd_send_signal(self._fd, number)
         except ProcessLookupError:
             return False
         return True
@@ -168,7 +169,7 @@ class Process:
 def open_process(identity: ProcessID) -> Process | None:
     """Open a pidfd; None if the process has exited, even if its pid was reused."""
     try:
-        fd = os.pidfd_open(identity.pid)
+        fd = libc.pidfd_open(identity.pid)
     except OSError as error:
         if error.errno in {errno.ESRCH, errno.EINVAL, errno.ENOENT}:  # or it is a thread's now
             return None

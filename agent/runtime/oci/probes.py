@@ -32,6 +32,7 @@ from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.stalls import awake_timeout, stalled_since
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
+from shoal.common.linux import libc
 
 PROBE_OUTPUT = 4096
 _QUICK_SECONDS = 1.0
@@ -134,7 +135,7 @@ class _RuntimeCall:
 
     def watch(self) -> None:
         os.set_blocking(self._pipe, False)
-        self._pidfd = os.pidfd_open(self.child.pid)
+        self._pidfd = libc.pidfd_open(self.child.pid)
         self._loop.add_reader(self._pipe, self._read)
         self._loop.add_reader(self._pidfd, self._on_exit)
 

@@ -12,9 +12,7 @@ import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any, ClassVar
-
-from typing_extensions import override
+from typing import Any, ClassVar, override
 
 from agent.runtime.oci import open_files
 from agent.runtime.oci.oci_program import OciProgram

@@ -15,12 +15,11 @@ from datetime import datetime, timedelta
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self
+from typing import Any, Self, override
 from weakref import WeakValueDictionary
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from agent.loops import HOST_ERRORS
 from agent.runtime.host_errors import despite_host_errors

@@ -14,13 +14,12 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import msgspec
 
 from agent.runtime.oci.cgroups import Hierarchies, OpenCgroup
 from agent.runtime.oci.pidfd import kill_child
-from shoal.common.linux import libc
+from shoal.common.linux.new_session import spawn_in_new_session
 
 # Pipes are first moved to higher numbers, so that they do not collide with the child's.
 _MIN_DESCRIPTOR = 64
@@ -82,7 +81,7 @@ class Spawner:
 
     def _set_up_thread(self) -> OpenCgroup:
         if self._open_cgroup is None:
-            libc.unshare(libc.CLONE_FS)
+            os.unshare(os.CLONE_FS)
             self._open_cgroup = OpenCgroup(self._hierarchies, self._cgroup)
         return self._open_cgroup
 
@@ -90,7 +89,7 @@ class Spawner:
         try:
             cgroup = self._set_up_thread()
             os.chdir(command.directory)
-            child = _posix_spawn(command)
+            child = _start(command)
         finally:
             _close_pipes(command)
             os.chdir("/")
@@ -108,27 +107,13 @@ def _kill_unwanted(starting: asyncio.Future[int]) -> None:
         kill_child(starting.result())
 
 
-def _posix_spawn(command: Command) -> int:
-    actions: list[tuple[Any, ...]] = [
-        (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
-        (os.POSIX_SPAWN_OPEN, 1, "/dev/null", os.O_WRONLY, 0),
-        (
-            os.POSIX_SPAWN_OPEN,
-            2,
-            command.stderr,
-            os.O_WRONLY | os.O_CREAT | os.O_APPEND,
-            0o600,
-        ),
-    ]
+def _start(command: Command) -> int:
     with contextlib.ExitStack() as copies:
+        pipes = []
         for fd, target in command.pipes:
             moved = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _MIN_DESCRIPTOR)
             copies.callback(os.close, moved)
-            actions.append((os.POSIX_SPAWN_DUP2, moved, target))
-        return os.posix_spawn(
-            command.arguments[0],
-            command.arguments,
-            command.environment,
-            file_actions=actions,
-            setsid=True,
+            pipes.append((moved, target))
+        return spawn_in_new_session(
+            command.arguments, command.environment, stderr=command.stderr, descriptors=pipes
         )

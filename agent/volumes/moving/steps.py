@@ -14,6 +14,7 @@ from agent.volumes.moving.messages import PassFailed
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.copy_watch import watching_writeback
+from shoal.common.linux import libc
 from shoal.common.linux.background_work import Rank, ranked_program
 from shoal.common.linux.libc import sync_file_system_of
 from shoal.model.errors import Unavailable
@@ -33,7 +34,7 @@ async def running_step(
         Unavailable: the pass was interrupted.
     """
     # Buffer errors in memory, because the disk may be full.
-    with os.fdopen(os.memfd_create("move"), "rb") as errors:
+    with os.fdopen(libc.memfd_create("move"), "rb") as errors:
         async with (
             ranked_program(rank) as ranked,
             child_process(

@@ -2,10 +2,9 @@
 
 import asyncio
 from pathlib import Path
-from typing import Self
+from typing import Self, override
 
 from aiohttp import web
-from typing_extensions import override
 
 from manager.api.backend import Backend
 from manager.api.gateway import browser_security

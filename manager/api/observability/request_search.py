@@ -1,8 +1,9 @@
 """`GET /shoal/v1/requests`: a log search in the requests that the ingress nodes recorded."""
 
+from typing import override
+
 from aiohttp import web
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery

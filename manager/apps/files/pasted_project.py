@@ -6,10 +6,9 @@ Runs in a thread.
 import re
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.common.compose.defaults import used_resources, with_defaults
 from shoal.common.compose.without_folder import KeptReader, definitions, spelled_out_secrets

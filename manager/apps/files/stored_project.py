@@ -4,10 +4,9 @@ import copy
 from collections import ChainMap
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.files.edits import Converted, converted
 from manager.apps.history.service_source import Applied, DeployedProject, ServiceSource

@@ -6,11 +6,10 @@ carries that key through `extends`, `include` and override files like any other.
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from msgspec import Struct, field
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.compose.element import BOOLEANS
 from manager.apps.files.stored_project import FOLDER_KEYS, FOLDER_SECTIONS, SettingsReader

@@ -2,9 +2,9 @@
 
 from collections.abc import Callable, Collection, Iterator
 from datetime import datetime
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.desired_state.failed_values import with_rollout_judged
 from manager.apps.history.adoption import adopted_history

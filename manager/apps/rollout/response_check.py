@@ -2,9 +2,9 @@
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.api_views.app import service_status
 from manager.apps.plan.steps import Action

@@ -5,6 +5,7 @@ import binascii
 import hashlib
 import re
 from collections.abc import Sequence
+from typing import override
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -15,7 +16,6 @@ from cryptography.hazmat.primitives.serialization import (
     PrivateFormat,
     PublicFormat,
 )
-from typing_extensions import override
 
 from manager.automation.git.urls import parse_url
 from manager.store.encryption import Sealer

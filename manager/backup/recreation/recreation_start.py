@@ -6,8 +6,7 @@ The progress is in memory. Another manager begins again with the services that a
 import asyncio
 from collections.abc import Collection, Sequence
 from datetime import timedelta
-
-from typing_extensions import override
+from typing import override
 
 from manager.apps.intents.selection import dependencies
 from manager.apps.plan.steps import Action, ServiceStep

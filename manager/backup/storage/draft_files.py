@@ -1,8 +1,7 @@
 """The key and the config that `restic init` writes, kept in memory."""
 
 from collections.abc import AsyncGenerator, AsyncIterable
-
-from typing_extensions import override
+from typing import override
 
 from manager.backup.storage.repository_files import RepositoryFiles
 

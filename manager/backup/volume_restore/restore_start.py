@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from functools import partial
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.compose.app_spec import Condition, in_order
 from manager.apps.history.versions import running_rollout

@@ -2,9 +2,9 @@
 
 from collections.abc import Iterator, Set
 from datetime import datetime
+from typing import override
 
 from msgspec.structs import asdict, replace
-from typing_extensions import override
 
 from manager.monitoring.alerts.messages import SUMMARY, Message, dashboard_url, message_of
 from manager.monitoring.alerts.rules import is_silenced

@@ -14,14 +14,13 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, override
 
 import msgspec
 import structlog
 from aiohttp import web
 from cryptography.hazmat.primitives import serialization
 from msgspec import Struct
-from typing_extensions import override
 
 from manager.ca.authority import requested_key
 from shoal.common.aio.rate_limit import Rate, RateLimit

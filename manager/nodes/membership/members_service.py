@@ -7,12 +7,11 @@ their own; `manager.nodes.membership.demotion` handles demotions.
 """
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, override
 from urllib.parse import urlsplit
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from manager.nodes.membership.etcd_membership import EtcdMembership
 from manager.nodes.membership.integrity.copy_checks import CopyChecks

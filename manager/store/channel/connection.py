@@ -3,10 +3,10 @@
 import asyncio
 from collections import deque
 from collections.abc import Mapping
+from typing import override
 from urllib.parse import unquote
 
 from grpc import StatusCode
-from typing_extensions import override
 
 from manager.store.channel import frames
 from manager.store.channel.frames import frame

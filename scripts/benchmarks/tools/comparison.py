@@ -6,6 +6,7 @@ figure divided by the other's: below 1, Shoal needs less time.
 """
 
 import compileall
+import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
@@ -80,7 +81,7 @@ def _hide_cgroup_v2() -> None:
     """Show only cgroup v1 to this process and its children: crun refuses a host with both."""
     hierarchies = cgroups.detect()
     if hierarchies.mode is cgroups.Mode.HYBRID:
-        libc.unshare(libc.CLONE_NEWNS)
+        os.unshare(os.CLONE_NEWNS)
         libc.mount(None, cgroups.ROOT, libc.MS_REC | libc.MS_PRIVATE)
         libc.detach_mount(hierarchies.mounts["unified"])
         sandbox_cgroups.hierarchies.cache_clear()

@@ -16,8 +16,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-
-from typing_extensions import override
+from typing import override
 
 from scripts.benchmarks.tools.host import ROOT, Host, sandbox_name, with_name
 from shoal.common.host.programs.debian_archive import unpack_packages

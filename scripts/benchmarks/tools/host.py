@@ -13,10 +13,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 from urllib.parse import quote
-
-from typing_extensions import override
 
 from scripts.benchmarks.tools.processor_time import processor_seconds
 

@@ -8,9 +8,9 @@ import argparse
 import json
 from collections.abc import Container, Sequence
 from datetime import datetime
+from typing import override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.cli.apps.app_selection import (
     ALL_APPS,

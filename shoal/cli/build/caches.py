@@ -6,12 +6,11 @@ import re
 import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 from urllib.parse import quote
 
 import grpc
 import msgspec
-from typing_extensions import override
 
 from proto.buildkit import content_pb2, content_pb2_grpc, control_pb2
 from shoal.cli.build.file_service import read_chunks

@@ -2,10 +2,9 @@
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, override
 
 import grpc
-from typing_extensions import override
 
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc, secrets_pb2, secrets_pb2_grpc
 from shoal.cli.client.docker_config import DockerConfig

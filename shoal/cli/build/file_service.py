@@ -5,12 +5,11 @@ import os
 import stat
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 from urllib.parse import unquote_plus
 
 import grpc
 import msgspec
-from typing_extensions import override
 
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build.file_listing import FileFilter, list_files

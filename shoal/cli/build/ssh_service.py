@@ -6,10 +6,9 @@ import os
 from asyncio.subprocess import DEVNULL, PIPE
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import grpc
-from typing_extensions import override
 
 from proto.buildkit import ssh_pb2, ssh_pb2_grpc
 from shoal.cli.client.relay import CHUNK

@@ -3,8 +3,7 @@
 import re
 from collections.abc import Mapping
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from shoal.cli.compose.discovery import discover, locate
 from shoal.cli.compose.implied_project import implies_project

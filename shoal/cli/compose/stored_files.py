@@ -7,10 +7,10 @@ contents, and only variables that end up in specs and configs are included.
 import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
+from typing import override
 
 import msgspec
 from msgspec.structs import replace
-from typing_extensions import override
 
 from shoal.cli.compose.discovery import Discovered
 from shoal.cli.compose.project import Project

@@ -2,9 +2,7 @@
 
 import re
 from collections.abc import Container, Iterable, Mapping
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from shoal.model.compose.interpolation import Interpolator, referenced_names
 from shoal.model.compose.key_paths import KeyPath, WrongValue

@@ -4,8 +4,7 @@ import json
 import shlex
 from collections.abc import AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
-
-from typing_extensions import override
+from typing import override
 
 from shoal.cli.apps.targets import Replica
 from shoal.cli.apps.tasks.run_events import until_created

@@ -6,9 +6,9 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import chdir
 from functools import partial
 from pathlib import Path
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from shoal.cli.apps.deploy import command as deploy
 from shoal.cli.apps.deploy.options import DeployOptions

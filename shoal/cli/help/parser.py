@@ -3,9 +3,7 @@
 import argparse
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
-from typing import Any, NoReturn
-
-from typing_extensions import override
+from typing import Any, NoReturn, override
 
 from shoal.cli.help.examples import commands_with, examples_of
 from shoal.cli.help.layout import Groups, command_help, connection_help, overview, summaries

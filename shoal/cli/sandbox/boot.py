@@ -19,7 +19,6 @@ from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.blocking_client import try_get
 from shoal.common.host.boots import SANDBOX_BOOT_FILE, is_sandbox_host
-from shoal.common.linux import libc
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
@@ -101,8 +100,8 @@ def enter(host: HostPlan) -> Mapping[str, str]:
     cgroups.create_container_parent(host.container_cgroup.partition("/")[0])
     with (network.NETNS_DIRECTORY / host.netns).open() as namespace:
         try:
-            libc.setns(namespace.fileno(), libc.CLONE_NEWNET)
-            libc.unshare(libc.CLONE_NEWUTS)
+            os.setns(namespace.fileno(), os.CLONE_NEWNET)
+            os.unshare(os.CLONE_NEWUTS)
             variables = confinement.confine(host.directory)
         except OSError as error:
             raise Internal(f"cannot enter the namespaces of {host.name}: {error}") from error

@@ -30,7 +30,7 @@ def confine(directory: Path) -> Mapping[str, str]:
         return {}
     if not _can_hide_sockets(directory):
         return _OFFLINE
-    libc.unshare(libc.CLONE_NEWNS)
+    os.unshare(os.CLONE_NEWNS)
     _cover(_RUN / "systemd", _STILL_VISIBLE)
     _cover(_RUN / "dbus", ())
     if (fifo := _RUN / "initctl").exists():

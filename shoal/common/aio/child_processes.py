@@ -12,6 +12,7 @@ from typing import Any
 
 import shoal
 from shoal.common.aio.copy_watch import watching_processes
+from shoal.common.linux import libc
 
 # Python would recompile a script on every start, a fifth of a short script's run time.
 _RUN_FROM_BYTECODE = (
@@ -19,6 +20,15 @@ _RUN_FROM_BYTECODE = (
     " sys.path.append(sys.argv.pop(0));"
     " exec(SourceFileLoader(__name__, sys.argv[0]).get_code(__name__))"
 )
+
+
+def wait_for_children_without_threads() -> None:
+    """Call it on Linux, before the event loop is made.
+
+    asyncio starts a thread for each child unless `os` has this function, which conda-forge's
+    build lacks.
+    """
+    vars(os)["pidfd_open"] = libc.pidfd_open
 
 
 def isolated_python(script: Path) -> tuple[str, ...]:

@@ -10,9 +10,7 @@ import itertools
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any, NamedTuple, cast
-
-from typing_extensions import override
+from typing import Any, NamedTuple, cast, override
 
 from shoal.common.aio.child_processes import isolated_python
 from shoal.common.backup import directory_program

@@ -15,11 +15,11 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from datetime import datetime, timedelta
 from html import escape
 from http import HTTPStatus
+from typing import override
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 import aiohttp
-from typing_extensions import override
 from yarl import URL
 
 from shoal.common.aio.copy_watch import note_activity

@@ -7,11 +7,11 @@ parse tokens here; `manager.ca.tokens` creates and verifies them.
 
 import hashlib
 import re
+from typing import override
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import base36

@@ -1,7 +1,5 @@
 """Refuses a version that cannot run on this host, before it opens any data. Blocking."""
 
-import os
-import sys
 from pathlib import Path
 
 from shoal import __version__
@@ -14,7 +12,6 @@ from shoal.common.host.release_files import (
     newest_format,
 )
 from shoal.common.this_release import THIS_RELEASE
-from shoal.model.errors import FailedPrecondition
 from shoal.model.nodes.state_records import JOURNAL
 from shoal.model.releases import (
     Format,
@@ -31,11 +28,6 @@ def check_release(
     config: HostConfig, release: Release = THIS_RELEASE, newest: Format | None = None
 ) -> None:
     """Raise FailedPrecondition if a version (default: this one) cannot start here."""
-    if not (hasattr(os, "pidfd_open") and hasattr(os, "memfd_create")):
-        raise FailedPrecondition(
-            f"the Python in {sys.base_prefix} was built for old kernels, as conda's is, and"
-            " cannot run a host: make its environment with `/usr/bin/python3 -m venv`"
-        )
     last = _last_release(config)
     if last and series(last.version) < series(release.version) == series(__version__):
         _check_running_daemons(config, skips_versions=is_too_old(last.version))

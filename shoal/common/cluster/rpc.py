@@ -12,13 +12,12 @@ import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, override
 from urllib.parse import quote, unquote
 
 import grpc
 import grpc.aio
 import structlog
-from typing_extensions import override
 
 from shoal.common.clock import Clock
 from shoal.common.error_text import shortened

@@ -8,10 +8,9 @@ import re
 from collections.abc import Collection, Mapping, Sequence
 from hashlib import sha256
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from shoal.common.compose.assembly import Assembler
 from shoal.common.compose.defaults import with_defaults

@@ -3,11 +3,10 @@
 import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TypeVar
+from typing import TypeVar, override
 
 import msgspec
 from aiohttp import web
-from typing_extensions import override
 
 from shoal.common.aio.pacing import Pace, in_thread_if_large
 from shoal.common.engine_http import body, frames, query

@@ -1,13 +1,12 @@
 """The server side of a connection: aiohttp's, extended for Docker's API."""
 
 import asyncio
-from typing import Any
+from typing import Any, override
 
 import structlog
 from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 from aiohttp.web_protocol import RequestHandler
-from typing_extensions import override
 
 from shoal.common.engine_http.error_responses import response_to
 from shoal.common.linux.process_memory import limit_read_size

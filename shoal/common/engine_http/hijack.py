@@ -13,9 +13,9 @@ import socket
 import sys
 import termios
 from collections import deque
+from typing import override
 
 from aiohttp import web
-from typing_extensions import override
 
 _MAX_BUFFERED = 1 << 18
 _HEAD_SECONDS = 0.1

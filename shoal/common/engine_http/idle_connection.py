@@ -1,8 +1,7 @@
 """A client's connection between two requests."""
 
 import asyncio
-
-from typing_extensions import override
+from typing import override
 
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client import Streams

@@ -6,12 +6,11 @@ Hijacked connections are copied in both directions, with half-close.
 
 import asyncio
 import string
-from typing import Protocol
+from typing import Protocol, override
 from urllib.parse import quote
 
 import structlog
 from aiohttp import HttpVersion11, web
-from typing_extensions import override
 
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER

@@ -7,9 +7,7 @@ HEAD are repeated once. For any other request the error says that the outcome is
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import TypeVar
-
-from typing_extensions import override
+from typing import TypeVar, override
 
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.clock import monotonic

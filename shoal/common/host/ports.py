@@ -9,10 +9,9 @@ import os
 import socket
 from collections.abc import Iterable
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.common.host.config import HostConfig
 from shoal.model.errors import Unavailable

@@ -8,6 +8,7 @@ import shlex
 import ssl
 from datetime import datetime
 from pathlib import Path
+from typing import override
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -15,7 +16,6 @@ from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePrivateKey
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.asymmetric.rsa import RSAPrivateKey
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import to_pem

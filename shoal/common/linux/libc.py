@@ -1,7 +1,7 @@
-"""System calls that Python's `os` lacks. Blocking; they raise OSError.
+"""System calls that Python's `os` lacks, always or in conda-forge's build. Blocking.
 
-Imports only the standard library, because isolated programs use it. `typing` and `signal` would
-double the time in which those start.
+They raise OSError. Imports only the standard library, because isolated programs use it. `typing`
+and `signal` would double the time in which those start.
 """
 
 from __future__ import annotations
@@ -17,11 +17,6 @@ LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 AT_FDCWD: Final = -100
 CAP_SYS_BOOT: Final = 22
-CLONE_FS: Final = 0x200
-CLONE_NEWNS: Final = 0x20000
-CLONE_NEWUTS: Final = 0x4000000
-CLONE_NEWIPC: Final = 0x8000000
-CLONE_NEWNET: Final = 0x40000000
 MS_RDONLY: Final = 0x1
 MS_NOSUID: Final = 0x2
 MS_NODEV: Final = 0x4
@@ -43,6 +38,8 @@ _PR_SET_IO_FLUSHER: Final = 57
 _PR_SET_SECCOMP, _SECCOMP_FILTER = 22, 2
 _FALLOCATE = {"x86_64": (0xC000003E, 285), "aarch64": (0xC00000B7, 47)}
 """By machine: its number in the kernel's audit, and that of the system call."""
+_MFD_CLOEXEC = 0x1
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
@@ -88,14 +85,19 @@ def attach_mount(clone: int, target: StrPath, *, follow_symlinks: bool) -> None:
     check(LIBC.syscall(_MOVE_MOUNT, clone, b"", AT_FDCWD, os.fsencode(target), flags), target)
 
 
-def unshare(flags: int) -> None:
-    """Give the calling thread new namespaces."""
-    check(LIBC.unshare(flags), "unshare")
+def memfd_create(name: str) -> int:
+    """Return a descriptor of a new file in memory; programs do not inherit it."""
+    return check(LIBC.memfd_create(os.fsencode(name), _MFD_CLOEXEC), "memfd_create")
 
 
-def setns(descriptor: int, kind: int) -> None:
-    """Move the calling thread into a namespace."""
-    check(LIBC.setns(descriptor, kind), "setns")
+def pidfd_open(pid: int, flags: int = 0) -> int:
+    """Return a descriptor that refers to a process, and becomes readable when it exits."""
+    return check(LIBC.syscall(_PIDFD_OPEN, pid, flags), "pidfd_open")
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """Send a signal to the process of a descriptor from `pidfd_open`."""
+    check(LIBC.syscall(_PIDFD_SEND_SIGNAL, pidfd, number, None, 0), "pidfd_send_signal")
 
 
 def die_with_parent() -> None:

@@ -1,7 +1,7 @@
 """Create and enter network namespaces.
 
 A namespace is held as a file descriptor and never mounted, so it vanishes with the last process
-in it. The functions change the calling thread only. Python has them in `os` from 3.12 on.
+in it. The functions change the calling thread only.
 """
 
 import contextlib
@@ -14,8 +14,6 @@ from typing import TypeVar
 
 import structlog
 
-from shoal.common.linux import libc
-
 _log = structlog.get_logger(__name__)
 
 _RETURN_TRIES, _RETURN_PAUSE_SECONDS = 100, 0.05
@@ -25,7 +23,7 @@ T = TypeVar("T")
 
 def enter(descriptor: int) -> None:
     """Move the calling thread into a namespace."""
-    libc.setns(descriptor, libc.CLONE_NEWNET)
+    os.setns(descriptor, os.CLONE_NEWNET)
 
 
 def open_current() -> int:
@@ -38,7 +36,7 @@ def new_namespace() -> Iterator[int]:
     """Enter a new namespace for the block; yield its descriptor for the caller to close."""
     own = open_current()
     try:
-        libc.unshare(libc.CLONE_NEWNET)
+        os.unshare(os.CLONE_NEWNET)
         try:
             yield open_current()
         finally:

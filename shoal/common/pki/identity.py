@@ -14,11 +14,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import datetime
 from pathlib import Path
+from typing import override
 
 from cryptography import x509
 from msgspec import Struct
 from msgspec.structs import replace
-from typing_extensions import override
 
 from shoal.common.linux.checked_reads import delete_damaged, spare_of
 from shoal.common.linux.synced_files import sync_directory, write_synced

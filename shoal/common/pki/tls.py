@@ -14,6 +14,7 @@ from typing import Protocol
 
 import grpc
 
+from shoal.common.linux import libc
 from shoal.common.pki.certificates import Peer, peer_of_der, peer_of_pem
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.errors import Internal, Unauthenticated
@@ -166,7 +167,7 @@ def server_context_of(identity: Credentials, mode: ssl.VerifyMode) -> ssl.SSLCon
 
 def _load_pair(context: ssl.SSLContext, identity: Credentials) -> None:
     """Load certificate and key via an anonymous in-memory file: Python only loads files."""
-    descriptor = os.memfd_create("node-identity")
+    descriptor = libc.memfd_create("node-identity")
     try:
         os.write(descriptor, identity.key_pem + b"\n" + identity.certificate_pem)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")

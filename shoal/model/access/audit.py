@@ -3,11 +3,10 @@
 from collections.abc import Callable, Iterable
 from datetime import datetime
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, override
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
-from typing_extensions import override
 
 from shoal.model.formats.json_names import SwarmJSON, always
 

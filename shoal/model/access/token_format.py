@@ -8,10 +8,9 @@ import base64
 import re
 import zlib
 from datetime import datetime
-from typing import NamedTuple
+from typing import NamedTuple, override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.model.errors import InvalidArgument
 

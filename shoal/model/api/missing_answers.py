@@ -1,9 +1,7 @@
 """The notice that a response lacks one node's part. On the wire it is a sentence. Pure."""
 
 import re
-from typing import NamedTuple
-
-from typing_extensions import override
+from typing import NamedTuple, override
 
 LINES = "Lines"
 _SENTENCE = re.compile(r"(.+?) of (.+?) are missing: (.*)", re.DOTALL)

@@ -4,7 +4,7 @@ POST /shoal/repository-tunnel/ID    from a manager to an agent: waits for a conn
                                     job's restic, then carries its bytes
 """
 
-from typing_extensions import override
+from typing import override
 
 from shoal.model.formats.json_names import FullJSON
 

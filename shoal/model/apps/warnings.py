@@ -5,9 +5,7 @@ Clients print them after everything else.
 """
 
 from collections.abc import Iterable
-from typing import NamedTuple
-
-from typing_extensions import override
+from typing import NamedTuple, override
 
 _PREFIX = "warning: "
 _DOWNTIME = "downtime: "

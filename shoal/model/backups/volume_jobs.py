@@ -10,9 +10,9 @@ POST /shoal/volume-jobs/test              `RestoreTestJob`; answers lines of `Jo
 """
 
 from collections.abc import Mapping
+from typing import override
 
 from msgspec import field
-from typing_extensions import override
 
 from shoal.model.api.repositories import RepositoryAccess
 from shoal.model.apps.data_upgrades import DataSwitch

@@ -6,10 +6,9 @@ Compose cannot express; `edits` leaves those unchanged.
 
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any
+from typing import Any, override
 
 import yaml
-from typing_extensions import override
 
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.compose.compose_settings import container_settings, deploy_settings, own_labels

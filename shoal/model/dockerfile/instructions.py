@@ -7,9 +7,9 @@ instructions, so `config_instructions` does it when the instruction is applied.
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.model.dockerfile import heredocs, words
 from shoal.model.dockerfile.heredocs import Heredoc

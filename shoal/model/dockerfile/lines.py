@@ -7,9 +7,9 @@ arguments.
 import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.model.dockerfile import heredocs, words
 from shoal.model.dockerfile.heredocs import Heredoc

@@ -8,10 +8,9 @@ with a credential helper, others omit the padding or use the alphabet with `+` a
 import base64
 import binascii
 from collections.abc import Mapping
-from typing import TypeVar
+from typing import TypeVar, override
 
 import msgspec
-from typing_extensions import override
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN

@@ -4,9 +4,9 @@ A job runs without privileges, and ends when the leader disconnects.
 """
 
 from datetime import datetime
+from typing import override
 
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskyChange

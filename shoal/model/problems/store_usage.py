@@ -4,8 +4,9 @@ Used by managers and by `shoal doctor`. Once etcd's file has reached its quota, 
 writes. So managers refuse new objects earlier.
 """
 
+from typing import override
+
 import msgspec
-from typing_extensions import override
 
 MIB = 1 << 20
 WARN_AT = 0.8

@@ -10,10 +10,10 @@ targets, volume labels and volume driver options. An unknown field is an error, 
 import re
 from collections.abc import Callable, Mapping
 from types import MappingProxyType
+from typing import override
 
 import msgspec
 from msgspec import field
-from typing_extensions import override
 
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.errors import InvalidArgument

@@ -8,9 +8,9 @@ import sys
 import termios
 from contextlib import suppress
 from pathlib import Path
+from typing import override
 
 import pyte
-from typing_extensions import override
 
 from tests.e2e.cluster import Cluster
 from tests.e2e.ssh_hosts import Laptop

@@ -3,10 +3,9 @@
 import ssl
 from datetime import datetime, timedelta
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from aiohttp import ClientSession
-from typing_extensions import override
 
 from shoal.common.clock import SystemClock
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem

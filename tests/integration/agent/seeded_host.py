@@ -6,9 +6,9 @@ import shutil
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.disk import renames
 from agent.images.progress import PullProgress

@@ -5,10 +5,10 @@ import random
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
+from typing import override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.cluster.running_node import RunningNode
 from agent.cluster.session.manager_session import Description

@@ -11,12 +11,11 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from email.header import decode_header, make_header
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.monitoring.alerts.channel_specs import checked
 from manager.monitoring.alerts.delivery import deliver

@@ -2,10 +2,10 @@
 
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.build.builder.cache.manager_caches import ManagerCaches
 from agent.build.builder.cache.step_keys import OwnSteps

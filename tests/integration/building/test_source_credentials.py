@@ -5,10 +5,10 @@ import threading
 from collections.abc import Iterator
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import override
 from unittest.mock import patch
 
 import pytest
-from typing_extensions import override
 
 from agent.build.builder.build_client import NoBuildClient
 from agent.build.builder.sources import http_sources

@@ -4,10 +4,10 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable
 from datetime import datetime, timedelta
+from typing import override
 
 from aiohttp import web
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.ingress.certificates.challenge_check import ChallengeCheck, Resolve
 from manager.ingress.certificates.delivery import certificate_delivery

@@ -8,13 +8,13 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv4Address
 from pathlib import Path
+from typing import override
 
 import aiohttp
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.ingress.default_certificate import self_signed
 from manager.ingress.certificates.accounts import Accounts

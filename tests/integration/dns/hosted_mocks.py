@@ -12,10 +12,8 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
-from typing import Any, ClassVar, NamedTuple
+from typing import Any, ClassVar, NamedTuple, override
 from urllib.parse import parse_qs, unquote, urlsplit
-
-from typing_extensions import override
 
 from manager.ingress.dns.providers.timer import Timer
 

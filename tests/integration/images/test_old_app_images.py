@@ -3,9 +3,9 @@
 import json
 from collections.abc import Collection
 from pathlib import Path
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from agent.image_cleanup.old_app_images import OldAppImages
 from shoal.model.apps.deploy_images import BUILT_BY_DEPLOY, BUILT_BY_LABEL

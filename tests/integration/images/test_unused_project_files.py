@@ -3,9 +3,9 @@
 from collections.abc import Collection
 from datetime import timedelta
 from pathlib import Path
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from agent.image_cleanup.unused_project_files import DEPLOY_TIME, UnusedProjectFiles
 from agent.images.image_maker import ImageMaker

@@ -12,7 +12,6 @@ from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
-import typing_extensions
 from msgspec.structs import replace
 
 from shoal.cli.apps.progress.display import PlainDisplay
@@ -211,7 +210,7 @@ async def test_replication_step_is_shown_and_ends_at_its_limit(
 def test_install_on_the_host_waits_for_the_lock_and_never_interrupts_dpkg(system) -> None:
     system.run(_ADD_SLOW_PACKAGE)
     code = "from shoal.cli.install.packages import *; install_packages(['/tmp/slow.deb'])"
-    own = [ROOT / "shoal", Path(msgspec.__file__).parent, Path(typing_extensions.__file__)]
+    own = [ROOT / "shoal", Path(msgspec.__file__).parent]
     subprocess.run(["cp", "-r", *own, f"/proc/{system.pid}/root/tmp"], check=True)
     command = f'{Path(sys.executable).resolve()} -c "{code}"'
     with apt_locked(system):

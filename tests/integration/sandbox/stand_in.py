@@ -15,8 +15,7 @@ import socketserver
 import sys
 import time
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from shoal.cli.sandbox import cgroups
 

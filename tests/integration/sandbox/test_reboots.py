@@ -81,7 +81,7 @@ from shoal.cli.sandbox.confinement import confine
 from shoal.common.linux import libc
 
 host, is_shared = Path(sys.argv[1]), sys.argv[2] == "shared"
-libc.unshare(libc.CLONE_NEWNS)
+os.unshare(os.CLONE_NEWNS)
 libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
 for place in ("/run", "/run/dbus", host):
     os.makedirs(place, exist_ok=True)

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from shoal.common.linux import libc
 from tests.polling import any_result, eventually
 
 TRIVIAL = "tests.integration.supervisor.programs.trivial"
@@ -124,7 +125,7 @@ def _given_at_start(pid: int, name: str) -> list[str]:
 def gone(pid: int, limit: float = 30) -> bool:
     """Whether a process exits within the time limit; waits on its pidfd."""
     try:
-        pidfd = os.pidfd_open(pid)
+        pidfd = libc.pidfd_open(pid)
     except ProcessLookupError:
         return True
     try:

@@ -65,7 +65,6 @@ def test_client_gets_the_error_of_a_failed_start(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("file", "content", "cause"),
     [
-        ("asyncio_timeout_fix.py", b"", "patch_asyncio_timeout"),
         ("cli/__main__.py", b"def (", "SyntaxError"),
         ("supervisor/command.py", b"", "add_arguments"),
         ("supervisor/error_responder.py", b"\0\0", "null bytes"),

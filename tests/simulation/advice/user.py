@@ -10,13 +10,12 @@ from datetime import timedelta
 from hashlib import sha256
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, override
 from unittest.mock import AsyncMock, patch
 from urllib.parse import unquote, urlsplit
 
 import msgspec
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.backup.definitions.saving import DefinitionBackups
 from manager.monitoring.alerts import configuration

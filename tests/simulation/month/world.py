@@ -8,9 +8,9 @@ import asyncio
 import json
 from functools import partial
 from types import SimpleNamespace
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.api.app import cluster_api
 from manager.automation.git import polling

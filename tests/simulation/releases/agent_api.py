@@ -3,11 +3,11 @@
 import asyncio
 from collections.abc import Callable, Mapping
 from functools import partial
+from typing import override
 from urllib.parse import parse_qsl, urlsplit
 
 import msgspec
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.metrics.load import SAMPLE_SECONDS
 from manager.agents.connector import AgentConnection

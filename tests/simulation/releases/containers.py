@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from ipaddress import IPv4Address
 from types import SimpleNamespace
+from typing import override
 from unittest.mock import patch
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.engine.health.health_check import Health
 from agent.engine.tasks import port_wait

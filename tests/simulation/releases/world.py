@@ -6,8 +6,7 @@ histories of `tests.simulation.lifecycle` are scripts of this world.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE

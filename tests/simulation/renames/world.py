@@ -4,9 +4,9 @@ import asyncio
 import random
 from collections.abc import Mapping, Sequence
 from types import MappingProxyType
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE

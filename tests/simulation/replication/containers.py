@@ -4,8 +4,7 @@ import asyncio
 import random
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from agent.replication.data_path import DataPathError
 from agent.runtime.task_controller import RuntimeFailure

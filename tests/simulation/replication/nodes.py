@@ -7,10 +7,9 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.cluster.running_node import RunningNode
 from agent.replication import decider

@@ -2,8 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-
-from typing_extensions import override
+from typing import override
 
 from shoal.model.replication.records import ReplicatedVolume, VolumeRecord
 from tests.simulation.replication.users import service

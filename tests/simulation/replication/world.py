@@ -6,8 +6,7 @@
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-
-from typing_extensions import override
+from typing import override
 
 from manager.backup.cluster.snapshot import Record
 from manager.orchestration.control_loop.table import TABLE

@@ -16,9 +16,9 @@ import stat
 from collections.abc import Sequence
 from operator import attrgetter
 from pathlib import Path
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from agent.build.builder.sources.known_files import KnownFile, KnownFiles
 from agent.disk.layer_format import KEPT_ATTRIBUTES

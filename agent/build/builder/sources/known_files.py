@@ -9,10 +9,10 @@ import os
 import zlib
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import override
 
 import msgspec
 import structlog
-from typing_extensions import override
 
 from agent.disk.tree_removal import remove_path
 from agent.images.on_disk.layers import digests_file

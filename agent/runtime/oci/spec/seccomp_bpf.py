@@ -17,6 +17,8 @@ from typing import Any
 
 import msgspec
 
+from shoal.common.linux import libc
+
 _ERRNO = 0x0005_0000
 _DENYING_ACTIONS = {
     "SCMP_ACT_KILL": 0,
@@ -103,7 +105,7 @@ def _compile(encoded: bytes) -> bytes:
                 _check(result, "architectures")
         for rule in seccomp.syscalls:
             _add_rule(context, rule, default)
-        with os.fdopen(os.memfd_create("seccomp"), "w+b") as file:
+        with os.fdopen(libc.memfd_create("seccomp"), "w+b") as file:
             _check(library.seccomp_export_bpf(context, file.fileno()), "export")
             file.seek(0)
             program = list(_INSTRUCTION.iter_unpack(file.read()))

@@ -1,8 +1,7 @@
 """The writes of a start or restart. They apply to whatever spec a service has by then."""
 
 from collections.abc import Container
-
-from typing_extensions import override
+from typing import override
 
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.lifecycle.ownership import Ownership

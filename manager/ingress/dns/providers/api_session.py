@@ -6,10 +6,9 @@ It has a time limit, follows rate limits, and puts the provider's own words into
 from collections import deque
 from collections.abc import Iterator
 from http import HTTPStatus
-from typing import Any
+from typing import Any, override
 
 import requests
-from typing_extensions import override
 
 from manager.ingress.dns.providers.client import REQUEST_SECONDS
 from manager.ingress.dns.providers.timer import Timer

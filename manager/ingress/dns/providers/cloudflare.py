@@ -3,10 +3,9 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import Any
+from typing import Any, override
 
 from octodns_cloudflare import CloudflareProvider
-from typing_extensions import override
 
 from manager.ingress.dns.providers.api_session import ApiSession
 from manager.ingress.dns.providers.client import Client, Row

@@ -2,10 +2,9 @@
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import Any
+from typing import Any, override
 
 from octodns_desec import DesecAPI
-from typing_extensions import override
 
 from manager.ingress.dns.providers.api_session import ApiSession
 from manager.ingress.dns.providers.client import Client, Row

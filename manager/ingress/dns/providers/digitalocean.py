@@ -4,10 +4,9 @@ from collections.abc import Iterable, Sequence
 from functools import cached_property
 from http import HTTPStatus
 from itertools import count
-from typing import Any
+from typing import Any, override
 
 from octodns_digitalocean import DigitalOceanClient
-from typing_extensions import override
 
 from manager.ingress.dns.providers.api_session import ApiRefused, ApiSession
 from manager.ingress.dns.providers.client import Client, Row

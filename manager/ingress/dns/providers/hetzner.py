@@ -5,11 +5,10 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cached_property, partial
 from http import HTTPStatus
 from itertools import groupby
-from typing import Any
+from typing import Any, override
 
 from hcloud import Client as CloudClient
 from hcloud.zones import ZoneRecord, ZoneRRSet
-from typing_extensions import override
 
 from manager.ingress.dns.providers.api_session import ApiRefused, ApiSession
 from manager.ingress.dns.providers.client import Client, Row

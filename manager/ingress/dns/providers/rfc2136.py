@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import Any
+from typing import Any, override
 
 import dns.exception
 import dns.rdatatype
@@ -10,7 +10,6 @@ from octodns.provider.plan import Plan
 from octodns.record import Create, Delete, Record, Update
 from octodns.zone import Zone
 from octodns_bind import Rfc2136Provider
-from typing_extensions import override
 
 from manager.ingress.dns.providers.client import REQUEST_SECONDS, TEST_VALUE, Client, Row
 from manager.ingress.dns.settings import parse_server

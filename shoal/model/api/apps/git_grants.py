@@ -1,6 +1,6 @@
 """The request and the response of `/shoal/v1/apps/APP/git/grants`."""
 
-from typing_extensions import override
+from typing import override
 
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.git.grants import Grant

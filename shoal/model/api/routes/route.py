@@ -3,11 +3,10 @@
 import re
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
-from typing import Generic, Literal, TypeVar
+from typing import Generic, Literal, TypeVar, override
 from urllib.parse import unquote
 
 from msgspec import Struct
-from typing_extensions import override
 
 from shoal.model.access.api import Role
 

@@ -4,11 +4,10 @@ import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 from types import SimpleNamespace
-from typing import cast
+from typing import cast, override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.backups.leftovers import RESTORE_LABEL, remove_loader
 from agent.disk.tree_sizes import TreeSizes

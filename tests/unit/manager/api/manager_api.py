@@ -7,12 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import msgspec
 from aiohttp import ClientSession, UnixConnector
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.admission.deployer_write_checks import StoreLimits
 from manager.agents import agent_http

@@ -2,10 +2,9 @@
 
 import gzip
 from random import Random
-from typing import Any
+from typing import Any, override
 
 import msgspec
-from typing_extensions import override
 
 from manager.backup.cluster.snapshot import Record, take_snapshot, write_records
 from manager.store.kv import Put, RangeResult, Selector

@@ -2,10 +2,10 @@
 
 import asyncio
 import random
+from typing import override
 
 import pytest
 from msgspec import json
-from typing_extensions import override
 
 from manager.daemon.leader import ALONE_LIMIT, PROBE_LIMIT, PROBE_SECONDS, Leadership
 from manager.store.election import Candidate

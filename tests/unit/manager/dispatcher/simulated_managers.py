@@ -5,10 +5,9 @@ import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from agent.cluster.session.assignments import NOTHING, merge
 from manager.daemon.wiring import Blueprint, ManagerParts

@@ -1,7 +1,7 @@
 import asyncio
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from manager.operations.store_writer import StoreWriter
 from manager.store import kv

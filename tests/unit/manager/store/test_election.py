@@ -4,10 +4,10 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
+from typing import override
 
 import pytest
 from msgspec import json
-from typing_extensions import override
 
 from manager.store import kv
 from manager.store.election import Candidate, Election

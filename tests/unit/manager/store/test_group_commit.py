@@ -1,9 +1,9 @@
 """Concurrent creations or removals share a transaction; each caller gets its own result."""
 
 import asyncio
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from manager.store import kv
 from manager.store.commit import Commit, Outcome

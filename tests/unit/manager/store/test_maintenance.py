@@ -3,9 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from manager.store import kv
 from manager.store.codec import decode

@@ -5,10 +5,9 @@ import math
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, override
 
 import pytest
-from typing_extensions import override
 
 from agent.engine.health.health_check import Health
 from agent.engine.health.prober import EarlyProbes, Prober

@@ -1,6 +1,7 @@
 """The assignments of one node, and the difference to the next ones."""
 
 from collections.abc import Container
+from typing import override
 from unittest.mock import Mock
 
 import msgspec
@@ -8,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.dispatcher.assignments.builder import (
     NOTHING_ASSIGNED,

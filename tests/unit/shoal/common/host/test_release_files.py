@@ -44,11 +44,3 @@ def test_downgrade_is_refused_after_store_format_is_raised(
     save_member_format(config, MemberFormat(version=__version__, current=risen, newest=risen))
     with pytest.raises(FailedPrecondition, match=r"the store has format 2, etcd 3\.5"):
         check_release(config, newest=older)
-
-
-def test_python_without_pidfd_open_is_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.delattr("os.pidfd_open")
-    with pytest.raises(FailedPrecondition, match="/usr/bin/python3 -m venv"):
-        check_release(HostConfig(state=str(tmp_path)))

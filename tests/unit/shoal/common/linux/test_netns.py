@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from shoal.common.linux import libc, netns
+from shoal.common.linux import netns
 
 pytestmark = pytest.mark.root
 
@@ -17,14 +17,14 @@ def current():
 
 
 def fail_setns(monkeypatch, times):
-    real, failures = libc.setns, iter(range(times))
+    real, failures = os.setns, iter(range(times))
 
     def setns(*arguments):
         if next(failures, None) is not None:
             raise OSError(errno.ENOMEM, "Cannot allocate memory")
         real(*arguments)
 
-    monkeypatch.setattr(libc, "setns", setns)
+    monkeypatch.setattr(os, "setns", setns)
     monkeypatch.setattr(time, "sleep", lambda _: None)
 
 
