@@ -28,6 +28,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.log_limit import log_limit
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.common.random_values import new_hex_id
 from shoal.model.nodes import state_records
@@ -91,7 +92,7 @@ def _host_features(
         recursive_read_only=kernel_version() >= _RECURSIVE_READ_ONLY,
         machine=Machine(
             cpus=os.cpu_count() or 1,
-            numa_nodes=len(list(Path("/sys/devices/system/node").glob("node[0-9]*"))) or 1,
+            numa_nodes=len(matching(Path("/sys/devices/system/node"), "node[0-9]*")) or 1,
             unsupported_limits=cgroups.unsupported_limits(hierarchies),
             runtimes=runtimes,
             apparmor=set_up_apparmor(),

@@ -22,3 +22,16 @@ def _report_failed_start(
 
 if "LISTEN_PID" in os.environ:  # before any import that a damaged file could break
     sys.excepthook = _report_failed_start
+
+# `git pull` leaves a checkout's environment as it is, so this file must run on any Python.
+if sys.version_info < (3, 15):
+    _TOO_OLD = (
+        f"Shoal {__version__} needs Python 3.15, but {sys.executable} is Python"
+        f" {sys.version.split()[0]}. In a checkout, run scripts/install again."
+    )
+    raise ImportError(_TOO_OLD) if "LISTEN_PID" in os.environ else SystemExit(_TOO_OLD)
+
+if not sys.flags.no_site:  # isolated programs start faster without pathlib
+    from shoal import path_errors
+
+    path_errors.raise_path_errors()

@@ -8,6 +8,7 @@ from pathlib import Path
 from agent.backups.pauses import resume_left_over
 from agent.engine.engine import Engine
 from shoal.common.linux import libc
+from shoal.common.linux.listings import matching
 from shoal.model.errors import Conflict, NotFound
 
 RESTORE_LABEL = "shoal.backup.loading"
@@ -38,7 +39,7 @@ async def remove_leftovers(engine: Engine) -> None:
     await resume_left_over(engine)
     labelled = (c.record.config.labels.get(RESTORE_LABEL, "") for c in engine.registry)
     mounted = await asyncio.to_thread(
-        lambda: list(engine.run_directory.glob("restore-*-secrets"))
+        lambda: matching(engine.run_directory, "restore-*-secrets")
     )
     for restore in {*labelled, *(path.name.split("-")[1] for path in mounted)}:
         if restore.isalnum():

@@ -9,6 +9,7 @@ from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.lifecycle.checks import check_running
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.listings import matching
 from shoal.model.errors import ClusterError, Conflict, NotFound
 
 _MARK = "paused-for-backup-"
@@ -42,7 +43,7 @@ async def paused(
 
 async def resume_left_over(engine: Engine) -> None:
     """Resume the containers that an earlier agent has paused."""
-    for mark in await asyncio.to_thread(lambda: list(engine.run_directory.glob(f"{_MARK}*"))):
+    for mark in await asyncio.to_thread(lambda: matching(engine.run_directory, f"{_MARK}*")):
         await _resume(engine, mark.name.removeprefix(_MARK))
 
 

@@ -17,6 +17,7 @@ from agent.replication.free_space import free_space
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.host.config import HostConfig
+from shoal.common.linux.listings import matching
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -62,7 +63,7 @@ class HostReplication:
 
     async def restore(self) -> None:
         """Load the saved copies. Call it after the engine has adopted its containers."""
-        if await asyncio.to_thread(lambda: any(self._directory.glob("states/*"))):
+        if await asyncio.to_thread(lambda: any(matching(self._directory, "states/*"))):
             await self._load()
             self._is_needed.set()
         await self._check_capacity()

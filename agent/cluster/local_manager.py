@@ -31,6 +31,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.host.restore_request import request_restore, unfinished_restore_path
 from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.linux.listings import matching
 from shoal.common.pki.certificates import Role
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
@@ -267,7 +268,8 @@ class LocalManager:
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())
         damaged = DamagedFiles(self._config.state, self._config.run)
         await asyncio.to_thread(damaged.repaired, Path(self._config.state) / "etcd" / "data")
-        for spare in self._config.manager_secrets.glob("*.spare"):  # would bring the keys back
+        # would bring the keys back
+        for spare in matching(self._config.manager_secrets, "*.spare"):
             await asyncio.to_thread(remove_path, spare)
         await asyncio.to_thread(remove_tree, self._config.manager_secrets)
         remove_unlocked_key(self._config)

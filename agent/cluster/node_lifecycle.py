@@ -25,7 +25,6 @@ from agent.cluster.running_node import RunningNode
 from agent.cluster.tasks.task_journal import Journal
 from agent.loops import Loop, RunLoop
 from agent.mesh.host_mesh import Mesh
-from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.cluster import advertise
 from shoal.common.cluster.admitted_machine import forget_admission, record_refusal
@@ -119,7 +118,7 @@ class NodeLifecycle:
         self._renewal: RenewalLoop | None = None
         self._has_identity = asyncio.Event()
         self._identity_removed = asyncio.Event()  # set when this host leaves its cluster
-        self._node_tasks: StoppableGroup | None = None
+        self._node_tasks: asyncio.TaskGroup | None = None
         self._ended = asyncio.Event()  # cleared while the node runs or steps down
         self._ended.set()
         self._removed = ""
@@ -228,11 +227,11 @@ class NodeLifecycle:
             Loop("identity on disk", partial(follow_identity, self.identity_store, current)),
         )
         try:
-            async with unconnected_channel(), stoppable_group() as group:
+            async with unconnected_channel(), asyncio.TaskGroup() as group:
                 self._node_tasks = group
                 for loop in loops:
-                    group.start(self._run_loop(loop), name=loop.name)
-                group.start(agent.run(), name="node")
+                    group.create_task(self._run_loop(loop), name=loop.name)
+                group.create_task(agent.run(), name="node")
         except* (PermissionDenied, AlreadyExists) as refused:
             self._refusal = cast("ClusterError", first_of(refused))
             self._removed = str(self._refusal)
@@ -335,7 +334,7 @@ class NodeLifecycle:
             return
         self._has_identity.clear()
         if self._node_tasks is not None:
-            self._node_tasks.stop()
+            self._node_tasks.cancel()
         await self._ended.wait()
         if not self._removed:
             await announce_leave(agent, current)

@@ -21,7 +21,6 @@ from agent.cluster.tasks.image_fetching import NodeImages
 from agent.cluster.tasks.task_journal import without_secrets
 from agent.cluster.tasks.worker import Worker
 from agent.loops import Loop, RunLoop
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.backoff import Backoff
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
@@ -291,10 +290,10 @@ class RunningNode:
         await self._remove_tasks(msgspec.structs.replace(self._worker.assignments, tasks={}))
 
     async def _remove_tasks(self, rest: Assignments) -> None:
-        async with stoppable_group() as group:
-            group.start(self._worker.run(), name="worker")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._worker.run(), name="worker")
             await self._worker.remove_all(rest)
-            group.stop()
+            group.cancel()
 
     # -- sessions
 
@@ -356,15 +355,15 @@ class RunningNode:
     ) -> ClusterError | None:
         """Run one session; return its error, or None if a new certificate ended it."""
         failure: ClusterError | None = None
-        async with stoppable_group() as group:
-            group.start(self._until_renewed(identity, group.stop), name="renewed")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._until_renewed(identity, group.cancel), name="renewed")
             try:
                 direct = self._links.direct(address)
                 async with self._links.connect(direct, identity, time_limit) as stream:
                     await self._exchange_messages(stream, address, time_limit)
             except ClusterError as error:
                 failure = error
-            group.stop()
+            group.cancel()
         return failure
 
     async def _exchange_messages(

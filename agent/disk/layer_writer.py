@@ -16,7 +16,7 @@ import zlib
 from collections import deque
 from functools import cache
 from itertools import groupby
-from typing import Final
+from typing import Final, override
 
 GZIP_MAGIC: Final = b"\x1f\x8b"
 GZIP_HEADER: Final = GZIP_MAGIC + b"\x08\0\0\0\0\0\0\xff"  # without a name or a time
@@ -96,7 +96,8 @@ class _Compression(threading.Thread):
         self._block = block
         self._result: bytes | None = None
 
-    def run(self) -> None:  # type: ignore[explicit-override]  # not in 3.11's `typing`
+    @override
+    def run(self) -> None:
         self._result = deflate_block(self._block)
 
     def result(self) -> bytes:

@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import mounts, unescaped_path
 
 MAX_OPTIONS = 4096  # bytes of mount(2)'s options, with the final 0
@@ -36,7 +37,7 @@ def lower_option(mount_point: Path, layers: Sequence[Path]) -> Iterator[str]:
 
 def remove_links(mount_point: Path) -> None:
     """Delete the links of an overlay that is no longer mounted."""
-    for link in mount_point.with_name(_LINKS).glob("*"):
+    for link in matching(mount_point.with_name(_LINKS), "*"):
         link.unlink()
 
 

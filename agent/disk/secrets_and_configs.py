@@ -16,6 +16,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.linux import libc
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.assignment import AssignedTask, Assignments, Payload
 from shoal.model.errors import FailedPrecondition, Unavailable
@@ -67,7 +68,7 @@ class SecretsAndConfigs:
         """Replace all secrets and configs; delete the files of tasks that left this host."""
         self._secrets, self._configs = assignments.secrets, assignments.configs
         self._tasks = frozenset(assignments.tasks)
-        for task_directory in self._directory.glob("*"):
+        for task_directory in matching(self._directory, "*"):
             if task_directory.name not in self._tasks:
                 shutil.rmtree(task_directory, ignore_errors=True)
 

@@ -28,6 +28,7 @@ import structlog
 from agent.disk.tree_removal import remove_tree
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import parse_checked, read_checked
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import remove_file, replace_file
 
 _log = structlog.get_logger(__name__)
@@ -196,7 +197,7 @@ def empty(directory: Path) -> None:
 def _read_pending(directory: Path) -> Mapping[Path, bytes]:
     """Read the records that an earlier agent could not write to disk."""
     pending_records = {}
-    for path in directory.glob("*") if directory.is_dir() else ():
+    for path in matching(directory, "*") if directory.is_dir() else ():
         if path.suffix:
             path.unlink()  # incomplete; the previous version of the record is still there
             continue

@@ -16,6 +16,7 @@ from agent.engine.records import Record, State
 from agent.volumes.local_driver import Volumes
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, read_checked, spare_of
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.host_problems import Remedy
 from shoal.model.api.problems import Severity
@@ -32,7 +33,7 @@ def load_containers(directories: Directories) -> Iterator[tuple[Path, Container 
     """Yield each directory and its container; None if a creation or removal was cut short."""
     complete = monitor_files.container_ids(directories.containers)
     for name in sorted(
-        complete.union(path.name for path in directories.containers.glob(ANY_ID))
+        complete.union(path.name for path in matching(directories.containers, ANY_ID))
     ):
         directory = directories.containers / name
         try:

@@ -25,6 +25,7 @@ from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.error_responses import disk_full_error
+from shoal.common.linux.listings import matching
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, Conflict, Internal, InvalidArgument, NotFound
 
@@ -225,7 +226,7 @@ class Execs(TaskOwner):
 
     async def adopt(self, container: Container) -> None:
         """Restore the execs that a previous agent started in a running container."""
-        for record in sorted((container.bundle / _DIRECTORY).glob("*")):
+        for record in sorted(matching(container.bundle / _DIRECTORY, "*")):
             if record.name in self._execs:  # the adoption is being retried
                 continue
             try:

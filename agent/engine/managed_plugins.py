@@ -14,6 +14,7 @@ from agent.plugins.settings import PluginSettings
 from agent.runtime.runtime import Runtime
 from shoal.common.aio.background import TaskOwner
 from shoal.common.linux.inotify import Inotify
+from shoal.common.linux.listings import matching
 
 
 class ManagedPluginsOwner(TaskOwner):
@@ -47,5 +48,5 @@ class ManagedPluginsOwner(TaskOwner):
         self.plugins = ManagedPlugins(
             self._host, PluginContents(images), processes, self._events.publish, self._new_task
         )
-        if any(settings.state.glob("*")) or images.list(plugins=True):
+        if any(matching(settings.state, "*")) or images.list(plugins=True):
             await self.plugins.adopt()

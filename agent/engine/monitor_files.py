@@ -12,6 +12,7 @@ from pathlib import Path
 
 from agent.engine.bundle_preparation import ROOT
 from agent.runtime.oci.rootfs import UPPER
+from shoal.common.linux.listings import matching
 from shoal.model.nodes.state_records import ANY_ID
 
 _MOUNTS = Path("image/overlay2/layerdb/mounts")
@@ -43,7 +44,7 @@ def directories(directory: Path) -> list[Path]:
 
 def container_ids(containers: Path) -> set[str]:
     """Return the names of the containers that have monitoring files."""
-    return {path.name for path in (containers.parent / _LAYERS).glob(ANY_ID)}
+    return {path.name for path in matching(containers.parent / _LAYERS, ANY_ID)}
 
 
 def restore(containers: Path, known: Collection[str]) -> None:

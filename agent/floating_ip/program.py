@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from agent.floating_ip.election import CONFIG_FILE, DIRECTORY, TRACKED
 from agent.ingress.host_mounts import library_mounts, read_only_bind
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.container import Mount
 from shoal.model.spec.task import ContainerSpec
@@ -57,7 +58,7 @@ def watches_priority(keepalived: int) -> bool:
     """Whether its VRRP process has an inotify watch, which only the priority file gives it."""
     root = Path(f"/proc/{keepalived}/root")
     try:
-        descriptors = list(root.glob(f"proc/{int((root / _VRRP_PID).read_text())}/fdinfo/*"))
+        descriptors = matching(root, f"proc/{int((root / _VRRP_PID).read_text())}/fdinfo/*")
     except (OSError, ValueError):  # it is starting, or has ended
         return False
     for descriptor in descriptors:

@@ -9,6 +9,7 @@ from agent.disk.tree_removal import remove_tree
 from agent.engine.engine import Engine
 from agent.runtime.runtime import Bundle
 from shoal.common.linux.background_work import Rank
+from shoal.common.linux.listings import matching
 
 
 class JobPlace(NamedTuple):
@@ -43,7 +44,7 @@ class JobPlace(NamedTuple):
 
 async def remove_git_jobs(engine: Engine) -> None:
     """Remove the jobs of an earlier agent."""
-    for directory in await asyncio.to_thread(list, _jobs_directory(engine).glob("*")):
+    for directory in await asyncio.to_thread(matching, _jobs_directory(engine), "*"):
         place = JobPlace(engine, directory.name)
         await engine.runtime.adopt(place.bundle({"linux": {"cgroupsPath": place.cgroup}}))
         await place.remove()

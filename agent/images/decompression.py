@@ -7,16 +7,20 @@ import os
 import re
 import zlib
 from collections.abc import AsyncIterable, Callable
+from compression import zstd
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from agent.images import zstd
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.linux.process_memory import bulk_transfer
+from shoal.common.tar.stream import ZSTD
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 
 _CHUNK = 1 << 20
+_PIECE = 1 << 16
+"""A decoder gets this much at once, because it copies the rest at the end of each frame."""
 _HEAD = 10
 _BZIP2 = re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)")
 """With the mark of a block or of the end, because a tar begins with a file's name."""
@@ -32,25 +36,18 @@ async def write_decompressed(archive: AsyncIterable[bytes], file: Path, limit: i
             target.seek(len(plain), os.SEEK_CUR)
 
     with await open_in_thread(lambda: file.open("wb")) as target:
-        await decompress(archive, write, limit, file.with_name(f"{file.name}.zst"))
+        await decompress(archive, write, limit)
         await uninterrupted(asyncio.to_thread(target.truncate))
 
 
 async def decompress(
-    archive: AsyncIterable[bytes], write: Callable[[bytes], object], limit: int, spool: Path
+    archive: AsyncIterable[bytes], write: Callable[[bytes], object], limit: int
 ) -> None:
-    """Pass an archive's plain content to `write`, in threads. zstd goes through `spool`."""
+    """Pass an archive's plain content to `write`, in threads."""
     head, chunks = await peek(archive)
-    if not zstd.is_zstd(head):
-        decompressor = _Decompressor(head, write, limit)
-        await write_in_threads(chunks, decompressor.write)
-        decompressor.check_end()
-        return
-    with await open_in_thread(lambda: spool.open("wb")) as packed:
-        await write_in_threads(chunks, _Decompressor(b"", packed.write, limit).write)
-    async with zstd.decompressed(spool) as plain:
-        await write_in_threads(zstd.chunks(plain), _Decompressor(b"", write, limit).write)
-    await asyncio.to_thread(spool.unlink)
+    decompressor = _Decompressor(head, write, limit)
+    await write_in_threads(chunks, decompressor.write)
+    decompressor.check_end()
 
 
 async def peek(archive: AsyncIterable[bytes]) -> tuple[bytes, AsyncIterable[bytes]]:
@@ -94,7 +91,8 @@ class _Decompressor:
         self._left = limit
         self._limit = limit
         is_name = head.startswith(b"BZh") and not _BZIP2.match(head)
-        self._decoder: Any = None if is_name else _decoder_for(head)
+        self._new_decoder = None if is_name else _decoder_for(head)
+        self._decoder: Any = self._new_decoder and self._new_decoder()
 
     def check_end(self) -> None:
         if self._decoder is not None and not self._decoder.eof:
@@ -107,9 +105,11 @@ class _Decompressor:
             self._write_plain(chunk)
             return
         try:
-            while chunk:
-                chunk = self._decompress_chunk(chunk)
-        except (zlib.error, lzma.LZMAError, OSError, EOFError) as error:
+            for start in range(0, len(chunk), _PIECE):
+                rest = chunk[start : start + _PIECE]
+                while rest:
+                    rest = self._decompress_chunk(rest)
+        except (zlib.error, lzma.LZMAError, zstd.ZstdError, OSError, EOFError) as error:
             if isinstance(error, OSError) and error.errno is not None:
                 raise
             raise InvalidArgument(f"the archive's compression is broken: {error}") from error
@@ -119,9 +119,11 @@ class _Decompressor:
         if self._decoder.eof:
             if not chunk.strip(b"\0"):
                 return b""
-            self._decoder = _decoder_for(chunk)
-            if self._decoder is None:
+            # A chunk may end within the mark of the next stream.
+            new_decoder = self._new_decoder if len(chunk) < _HEAD else _decoder_for(chunk)
+            if new_decoder is None:
                 raise InvalidArgument("there is data after the end of the archive's stream")
+            self._decoder = new_decoder()
         self._write_plain(self._decoder.decompress(chunk, _CHUNK))
         if isinstance(self._decoder, _Gzip):
             return self._decoder.left
@@ -154,11 +156,13 @@ class _Gzip:
         return self._inner.decompress(chunk, size)
 
 
-def _decoder_for(head: bytes) -> Any:
+def _decoder_for(head: bytes) -> Callable[[], Any] | None:
     if head.startswith(b"\x1f\x8b"):
-        return _Gzip()
+        return _Gzip
     if head.startswith(b"BZh"):
-        return bz2.BZ2Decompressor()
+        return bz2.BZ2Decompressor
     if head.startswith(b"\xfd7zXZ\x00"):
-        return lzma.LZMADecompressor(memlimit=1 << 28)
+        return partial(lzma.LZMADecompressor, memlimit=1 << 28)
+    if ZSTD.match(head):
+        return zstd.ZstdDecompressor  # it refuses a window of over 128 MiB
     return None

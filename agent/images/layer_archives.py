@@ -48,7 +48,7 @@ async def write_layer(
         writer = await uninterrupted(
             asyncio.to_thread(LayerWriter, target.fileno(), is_compressed=is_compressed)
         )
-        await decompress(archive, writer.write, limit, file.with_suffix(".zst"))
+        await decompress(archive, writer.write, limit)
         await uninterrupted(asyncio.to_thread(finish))
     return NewLayer(diff_id=writer.diff_id, blob=writer.blob, archive=file)
 
@@ -67,7 +67,7 @@ async def copy_layer(blob: AsyncIterable[bytes], file: Path, limit: int) -> NewL
 
     with await open_in_thread(lambda: file.open("wb")) as target:
         writer = LayerWriter(target.fileno(), is_compressed=False)
-        await decompress(copied(), plain.update, limit, file.with_suffix(".zst"))
+        await decompress(copied(), plain.update, limit)
         await uninterrupted(asyncio.to_thread(writer.finish))
     return NewLayer(diff_id=f"sha256:{plain.hexdigest()}", blob=writer.blob, archive=file)
 

@@ -3,14 +3,15 @@
 import hashlib
 import zlib
 from collections.abc import Iterator
+from compression import zstd
 from itertools import chain
-from typing import Any, Final
+from typing import IO, Any, Final, cast
 
 from shoal.common.tar.reader import Refused
-from shoal.common.tar.stream import CHUNK, ChunkStream
+from shoal.common.tar.stream import CHUNK, ZSTD, ChunkStream, chunks_of
 
 _GZIP: Final = b"\x1f\x8b"
-_ZSTD: Final = b"\x28\xb5\x2f\xfd"
+_HEAD: Final = 4
 
 
 class LayerStream(ChunkStream):
@@ -23,12 +24,14 @@ class LayerStream(ChunkStream):
         self._max_bytes = max_bytes
         self._diff = hashlib.sha256()
         first = b""
-        while len(first) < len(_ZSTD) and (more := next(source, b"")):
+        while len(first) < _HEAD and (more := next(source, b"")):
             first += more
-        if first.startswith(_ZSTD):
-            raise Refused("it is compressed with zstd, which is not supported: use gzip")
-        chunks = chain((first,), source)
-        super().__init__(self._hashed(_gunzip(chunks) if first.startswith(_GZIP) else chunks))
+        chunks: Iterator[bytes] = chain((first,), source)
+        if first.startswith(_GZIP):
+            chunks = _gunzip(chunks)
+        elif ZSTD.match(first):
+            chunks = _unzstd(chunks)
+        super().__init__(self._hashed(chunks))
 
     def finish(self) -> None:
         """Read to the end. Only zeros may follow the end of the archive."""
@@ -45,6 +48,15 @@ class LayerStream(ChunkStream):
                 raise Refused(f"it unpacks to more than {self._max_bytes} bytes")
             self._diff.update(chunk)
             yield chunk
+
+
+def _unzstd(chunks: Iterator[bytes]) -> Iterator[bytes]:
+    """Decompress all frames in chunks. The library refuses a window of over 128 MiB."""
+    try:
+        with zstd.open(cast("IO[bytes]", ChunkStream(chunks))) as plain:
+            yield from chunks_of(plain)
+    except (zstd.ZstdError, EOFError) as error:
+        raise Refused(f"its zstd stream is broken: {error}") from error
 
 
 def _gunzip(chunks: Iterator[bytes]) -> Iterator[bytes]:

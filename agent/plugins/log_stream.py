@@ -29,6 +29,7 @@ from agent.plugins.registry import PluginRegistry
 from proto.log_plugin_pb2 import LogEntry
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import monotonic
+from shoal.common.linux.listings import matching
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError
 
@@ -125,7 +126,7 @@ class LogStream:
         return not errors.poll(0)
 
     async def _stop_all(self, plugin: Plugin) -> None:
-        for file in list(plugin.fifos.glob(f"{self._prefix}*")):
+        for file in matching(plugin.fifos, f"{self._prefix}*"):
             try:
                 await plugin.call(
                     "LogDriver.StopLogging", {"File": _as_seen_by(plugin, file)}, Answer

@@ -15,6 +15,7 @@ from agent.disk.state_files import StateFiles
 from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
 from shoal.common.linux.checked_reads import DamagedFile
+from shoal.common.linux.listings import matching
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.nodes.state_records import ANY_ID
 from shoal.model.volumes.local_volumes import is_on_local_disk
@@ -120,7 +121,7 @@ class VolumeRecords:
         return self._directory / f"{hashlib.sha256(name.encode()).hexdigest()}.json"
 
     def _load(self) -> Iterator[PluginVolume]:
-        for file in list(self._directory.glob(f"{ANY_ID}.json")):
+        for file in matching(self._directory, f"{ANY_ID}.json"):
             try:
                 yield self._files.read_checked(
                     file, partial(msgspec.json.decode, type=PluginVolume)

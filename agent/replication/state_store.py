@@ -16,6 +16,7 @@ import structlog
 from agent.replication.saved_state import SavedState
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_checked
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import Internal
@@ -62,7 +63,7 @@ class DiskStateStore:
 
     def _load(self) -> list[SavedState]:
         states = []
-        for uid in sorted({file.stem for file in self._directory.glob("*.[12]")}):
+        for uid in sorted({file.stem for file in matching(self._directory, "*.[12]")}):
             files = self._files(uid)
             first, second = map(self._read, files)
             if (state := first or second) is None:

@@ -15,6 +15,7 @@ from agent.volumes.image_content import is_empty
 from agent.volumes.local_driver import STAGING, Volumes
 from agent.volumes.records import ReplicatedVolume, Volume, check_volume, write_record
 from agent.volumes.seeding.record_file import RecordFile
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
@@ -137,7 +138,7 @@ def forget(volumes: Volumes, name: str) -> None:
 
 def originals(volumes: Volumes) -> list[Path]:
     """Return the directories that conversions keep until they are confirmed."""
-    return list((volumes.directory / _ORIGINALS).glob("*"))
+    return matching(volumes.directory / _ORIGINALS, "*")
 
 
 def _original(volumes: Volumes, name: str) -> Path:

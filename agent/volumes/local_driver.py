@@ -36,6 +36,7 @@ from agent.volumes.records import (
 )
 from shoal.common.clock import Clock
 from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import is_mounted, mount_points_below
 from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory
@@ -100,7 +101,7 @@ class Volumes:
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
         self.assigned = AssignedVolumes()
-        self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # left by a crash
+        self._half_removed = matching(directory, f"{_REMOVED}*")  # left by a crash
 
     @property
     def report(self) -> VolumeReport:
@@ -287,7 +288,7 @@ class Volumes:
 
     def _stored_names(self) -> list[str]:
         names = []
-        for entry in self.directory.glob("*"):
+        for entry in matching(self.directory, "*"):
             with contextlib.suppress(InvalidArgument):  # such as lost+found
                 check_volume(entry.name, "", {})
                 names.append(entry.name)
@@ -401,7 +402,10 @@ class Volumes:
 
     def temporary_directories(self) -> list[Path]:
         """Return the directories of copies that are being made, and of unfinished removals."""
-        return [*self.directory.glob(f"{STAGING}/*"), *self.directory.glob(f"{_REMOVED}*")]
+        return [
+            *matching(self.directory, f"{STAGING}/*"),
+            *matching(self.directory, f"{_REMOVED}*"),
+        ]
 
     def _make(self, name: str, labels: Mapping[str, str], options: Mapping[str, str]) -> Volume:
         volume = Volume(

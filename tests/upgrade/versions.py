@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import venv
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import cache
@@ -16,6 +16,7 @@ from typing import NamedTuple
 import pytest
 
 from shoal import __version__
+from shoal.cli.distribution.lock import LOCK
 from tests.e2e.cluster import ROOT
 from tests.file_locks import building
 from tests.systems.packages import GIT
@@ -48,6 +49,8 @@ RELEASES = {
 
 _CACHE = ROOT / "build" / "releases"
 _PACKAGES = ("shoal", "manager", "agent", "proto")
+_LOCKED_BY = "ded251078"
+"""The last release on Debian's Python. All earlier ones run with its libraries, too."""
 _COMMAND = """#!{python}
 import sys
 from shoal.cli.__main__ import main
@@ -137,7 +140,7 @@ def release(request: pytest.FixtureRequest) -> Version:
 
 @contextmanager
 def earlier(commit: str) -> Iterator[Version]:
-    """Unpack and compile an earlier commit, to run with this Python's libraries."""
+    """Unpack and compile an earlier commit."""
     with tempfile.TemporaryDirectory(prefix="shoal-earlier-") as place:
         python = _install(commit, Path(place))
         folders = [Path(place, package) for package in _PACKAGES]
@@ -163,9 +166,7 @@ def unpack(commit: str, root: Path, *paths: str) -> None:
 
 def _cached(commit: str, temporary: pytest.TempPathFactory) -> Version:
     """Return a release that is unpacked once for all workers and later runs."""
-    with suppress(OSError):  # `build` may belong to root
-        _CACHE.mkdir(parents=True, exist_ok=True)
-    shared = _CACHE if os.access(_CACHE, os.W_OK) else _directory_of_run(temporary)
+    shared = _CACHE if _can_use_cache() else _directory_of_run(temporary)
     recipe = Path(__file__).read_bytes() + f"{ROOT} {sys.prefix} {sys.version}".encode()
     place = shared / f"{commit}-{os.geteuid()}"
     root = place / hashlib.sha256(recipe).hexdigest()[:8]
@@ -183,21 +184,52 @@ def _directory_of_run(temporary: pytest.TempPathFactory) -> Path:
 
 
 def _install(commit: str, root: Path) -> Path:
-    """Unpack a commit, and return the Python of a venv with it and this Python's libraries."""
+    """Unpack a commit, and return the Python of a venv with it and with libraries for it."""
     unpack(commit, root, *_PACKAGES, "scripts", "tests", "Makefile")
     home = root / ".venv"
-    venv.create(home, symlinks=True)
+    base, libraries = sys.executable, [p for p in sys.path if p.endswith("site-packages")]
+    if _needs_system_python(commit):
+        base = str(tool("/usr/bin/python3"))
+        libraries = [str(_libraries_for(base, _CACHE if _can_use_cache() else root))]
+    subprocess.run([base, "-m", "venv", "--without-pip", home], check=True, env=_plain())
     python = home / "bin" / "python"
-    library = Path("lib", f"python{sys.version_info[0]}.{sys.version_info[1]}", "site-packages")
+    (site_packages,) = home.glob("lib/python*/site-packages")
     # A .pth file only adds paths: this checkout's own .pth files are not read, so its packages
     # stay out.
-    lines = [str(root), *(entry for entry in sys.path if entry.endswith("site-packages"))]
+    lines = [str(root), *libraries]
     lines.append("import sys; sys.dont_write_bytecode = False")  # compile each module once
-    (home / library / "earlier.pth").write_text("\n".join(lines) + "\n")
+    (site_packages / "earlier.pth").write_text("\n".join(lines) + "\n")
     command = home / "bin" / "shoal"
     command.write_text(_COMMAND.format(python=python))
     command.chmod(0o755)
     return python
+
+
+def _needs_system_python(commit: str) -> bool:
+    """Whether a commit ran hosts on Debian's Python. It refuses the build that they use now."""
+    project = subprocess.check_output([*GIT, "show", f"{commit}:pyproject.toml"], text=True)
+    return bool(tomllib.loads(project)["project"]["requires-python"] == ">=3.11")
+
+
+def _libraries_for(python: str, cache: Path) -> Path:
+    """Return a directory with the libraries of `_LOCKED_BY`, installed once for this Python."""
+    name = Path(python).resolve().name.replace(".", "")  # `building` would see a suffix
+    place = cache / f"libraries-{name}-{_LOCKED_BY}-{os.geteuid()}"
+    with building(place):
+        if not place.exists():
+            with tempfile.TemporaryDirectory(dir=cache) as scratch:
+                unpack(_LOCKED_BY, Path(scratch), LOCK)
+                command = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "-r", LOCK]
+                command += ["--system-certs", "--require-hashes", "--python", python]
+                subprocess.run([*command, "--target", "libraries"], cwd=scratch, check=True)
+                Path(scratch, "libraries").rename(place)
+    return place
+
+
+def _can_use_cache() -> bool:
+    with suppress(OSError):  # `build` may belong to root
+        _CACHE.mkdir(parents=True, exist_ok=True)
+    return os.access(_CACHE, os.W_OK)
 
 
 def _plain() -> dict[str, str]:

@@ -11,6 +11,7 @@ from agent.engine.engine import Engine
 from agent.images.store import ImageStore
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
+from shoal.common.linux.listings import matching
 
 
 class Builds:
@@ -31,7 +32,8 @@ class Builds:
 
     async def __aenter__(self) -> Self:
         await self.cache_mounts.open()
-        if any(self._config.builds.glob("*")):  # the builder cleans up after a crashed agent
+        # the builder cleans up after a crashed agent
+        if any(matching(self._config.builds, "*")):
             await self.load()
         return self
 

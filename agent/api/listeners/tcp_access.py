@@ -110,7 +110,7 @@ class TcpAccess(TaskOwner):
         )
         require_sockets(server.sockets, host.address, host.port)
         _log.info("API listens on TCP", address=host.address, port=host.port)
-        # From Python 3.12, `serve_forever` ends only when each client has read its output.
+        # `serve_forever` would end only when each client has read its output.
         with closing(server):
             await asyncio.Event().wait()
 

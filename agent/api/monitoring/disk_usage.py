@@ -31,6 +31,7 @@ from shoal.common.aio.concurrent import first_error
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
+from shoal.common.linux.listings import matching
 from shoal.model.api import usage
 from shoal.model.api.routes import usage_routes
 from shoal.model.api.usage import (
@@ -160,7 +161,7 @@ class DiskUsageHandler:
         volumes, of_plugins = self._engine.volumes, self._engine.plugins.records
         of_moves = PartialCopies(volumes.directory).directories()
         by_state = {
-            usage.REPLICA: list((self._config.host.replicated_volumes / "images").glob("*")),
+            usage.REPLICA: matching(self._config.host.replicated_volumes / "images", "*"),
             usage.PARTIAL: [*of_moves, *volumes.temporary_directories()],
             usage.OUTDATED: originals(volumes),
         }

@@ -15,7 +15,6 @@ from agent.engine.events import Subscription
 from agent.engine.logging.settings import is_readable
 from agent.logs.search.child import RunningSearch, start_search
 from agent.logs.search.messages import ContainerLog, SearchRequest
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes
@@ -141,13 +140,13 @@ async def _relay(
     async def pass_changes() -> None:
         async for log in changes:
             running.send(log)
-        group.stop()
+        group.cancel()
 
-    async with stoppable_group() as group:
-        group.start(pass_changes(), name="log search")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(pass_changes(), name="log search")
         try:
             while data := await running.read():
                 await stream.write(data)
         except (ClusterError, ConnectionError) as error:
             _log.info("log search ended early", reason=str(error))
-        group.stop()
+        group.cancel()

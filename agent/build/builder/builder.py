@@ -43,6 +43,7 @@ from agent.runtime.oci import rootfs
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps
+from shoal.common.linux.listings import matching
 from shoal.common.linux.process_memory import return_free_memory
 from shoal.model.access import privileges
 from shoal.model.dockerfile import stages
@@ -93,7 +94,7 @@ class Builder:
                 rootfs.unmount_others(self._directory, ())
             empty(self._directory)
 
-        records = self._directory.glob(f"*/{CONTAINER_IDS}/*")
+        records = matching(self._directory, f"*/{CONTAINER_IDS}/*")
         await remove_abandoned(self._engine, await asyncio.to_thread(list, records))
         await asyncio.to_thread(clean)
         return self

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from shoal.common.clock import monotonic
 from shoal.common.host.boots import host_boot_id, is_sandbox_host
+from shoal.common.linux.listings import matching
 from shoal.model.shutdowns import MachineReport
 
 CHECK_SECONDS = 5.0
@@ -58,7 +59,7 @@ def kernel_need(boot: Path, running: str) -> Need:
     flavour, version = _parse(running)
     newer = {
         found[1]: image
-        for image in boot.glob(f"{_IMAGE}*")
+        for image in matching(boot, f"{_IMAGE}*")
         if (found := _parse(image.name.removeprefix(_IMAGE)))[0] == flavour
         and version
         and found[1] > version

@@ -160,9 +160,6 @@ def unpack(request: dict[str, Any]) -> dict[str, Any]:
         return {}  # empty input, without even the end marker of an archive
     try:
         with ArchiveReader(decompressed(source)) as archive:
-            # `_extract` does the checks. Python 3.11.2 of Debian 12 has this as an attribute
-            # only, not as an argument.
-            archive.extraction_filter = _unfiltered
             for member in archive:
                 _extract(archive, member, request, in_place)
                 if member.isdir():
@@ -215,7 +212,7 @@ def _create(archive: ArchiveReader, member: tarfile.TarInfo, *, keep_directories
     if member.islnk() or member.issym():
         create_link(archive, member)
     else:
-        archive.extract(member, ".", numeric_owner=True)
+        archive.extract(member, ".", numeric_owner=True, filter="fully_trusted")
 
 
 def _set_attributes(member: tarfile.TarInfo) -> None:
@@ -230,11 +227,6 @@ def _set_attributes(member: tarfile.TarInfo) -> None:
             if error.errno != errno.ENOTSUP:  # some volumes cannot store attributes
                 reason = f"cannot set {attribute} on {member.name!r}: {error.strerror}"
                 raise Failure("InvalidArgument", reason) from error
-
-
-def _unfiltered(member: tarfile.TarInfo, path: str) -> tarfile.TarInfo:
-    del path
-    return member
 
 
 def _remove_replaced(name: str, member: tarfile.TarInfo, *, keep_directories: bool) -> None:

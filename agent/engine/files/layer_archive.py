@@ -5,7 +5,7 @@ import posixpath
 import stat
 import sys
 import tarfile
-from typing import Any, Final
+from typing import Any, Final, override
 
 from agent.disk import layer_format, overlay_attributes
 from agent.engine.files.copy_failure import Failure
@@ -19,7 +19,8 @@ _NOT_PACKED: Final = frozenset((overlay_attributes.ORIGIN, "security.selinux"))
 class _Layer(tarfile.TarFile):
     """An archive that remembers only hard links."""
 
-    def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:  # type: ignore[explicit-override]  # only the standard library may be imported
+    @override
+    def gettarinfo(self, name: Any = None, *more: Any, **options: Any) -> tarfile.TarInfo:
         member = super().gettarinfo(name, *more, **options)
         is_file = member is not None and member.isreg()  # type: ignore[redundant-expr]  # a socket
         if is_file and (found := os.lstat(name)).st_nlink == 1:

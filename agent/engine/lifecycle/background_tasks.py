@@ -24,7 +24,6 @@ from agent.runtime.oci import conmon
 from agent.runtime.oci.spec.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
 from agent.volumes.local_driver import Volumes
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.linux import inotify
 from shoal.common.linux.inotify import Inotify
@@ -150,15 +149,15 @@ class BackgroundTasks:
         unseen = Prober(self._runtime, self._clock, container.id)
         trial = container.health_trial = container.health_trial or Trial()
         while True:
-            async with stoppable_group() as group:
+            async with asyncio.TaskGroup() as group:
                 checked = container.health or health
                 probing = prober.run(config.healthcheck, process, started, set_health, checked)
-                group.start(probing, name=f"probe {container.id}")
+                group.create_task(probing, name=f"probe {container.id}")
                 trials = unseen.run_trials(config.healthcheck, process, trial)
-                group.start(trials, name=f"trial probe {container.id}")
+                group.create_task(trials, name=f"trial probe {container.id}")
                 while container.state.status != "paused":
                     await container.next_change()
-                group.stop()  # a paused container cannot respond, but is not unhealthy
+                group.cancel()  # a paused container cannot respond, but is not unhealthy
             while container.state.status == "paused":
                 await container.next_change()
 

@@ -23,6 +23,7 @@ from agent.logs.archive import LogArchive
 from agent.plugins.host import HostPlugins
 from agent.runtime.oci import rootfs
 from agent.volumes.local_driver import Volumes
+from shoal.common.linux.listings import matching
 from shoal.model.errors import Conflict, NotFound
 
 _log = structlog.get_logger(__name__)
@@ -146,5 +147,5 @@ def delete_leftovers(directory: Path) -> None:
 def delete_orphan_bundles(bundles: Path, registry: Registry) -> None:
     known = {container.bundle for container in registry}
     rootfs.unmount_others(bundles, [bundle.name for bundle in known])
-    for bundle in set(bundles.glob("*")) - known:
+    for bundle in set(matching(bundles, "*")) - known:
         remove_tree_if_possible(bundle)

@@ -13,6 +13,7 @@ from pathlib import Path
 from agent.engine.container import Container
 from agent.engine.records import MountPoint, Record
 from agent.runtime.oci import rootfs
+from shoal.common.linux.listings import matching
 from shoal.model.errors import InvalidArgument, NotFound
 
 _IMAGES = "images"
@@ -53,13 +54,13 @@ class PreparedMounts:
 
     def unmount(self, container: Container) -> None:
         """Unmount a container's images and subpaths. Idempotent."""
-        for target in self._directory.glob(f"{container.id}-*"):
+        for target in matching(self._directory, f"{container.id}-*"):
             rootfs.unmount_subpath(target)
         unmount(container.directory)
 
     def unmount_orphans(self, known: Collection[str]) -> None:
         """Unmount subpaths of containers that no longer exist."""
-        for target in self._directory.glob("*"):
+        for target in matching(self._directory, "*"):
             if target.name.partition("-")[0] not in known:
                 rootfs.unmount_subpath(target)
 
@@ -76,7 +77,7 @@ class PreparedMounts:
 
 def unmount(directory: Path) -> None:
     """Unmount the images in a container's directory. Idempotent."""
-    for overlay in (directory / _IMAGES).glob("*"):
+    for overlay in matching(directory / _IMAGES, "*"):
         rootfs.unmount(overlay)
 
 

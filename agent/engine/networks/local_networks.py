@@ -26,6 +26,7 @@ from shoal.common.clock import Clock
 from shoal.common.dns.upstream import is_address
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, read_json
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.host_problems import Remedy
@@ -375,7 +376,8 @@ def _load(directory: Path, damaged: DamagedFiles) -> list[UserNetwork]:
     for new_file in directory.rglob("*.new"):
         with contextlib.suppress(OSError):
             new_file.unlink()
-    for file in sorted(directory.rglob(f"{ANY_ID}.json")):
+    places = directory, directory / CONFIGURATIONS
+    for file in sorted(f for place in places for f in matching(place, f"{ANY_ID}.json")):
         try:
             found.append(read_json(file, UserNetwork))
             damaged.intact(file)

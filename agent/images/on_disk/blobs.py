@@ -22,6 +22,7 @@ from agent.images.on_disk.damage_reports import DamageReports
 from agent.images.on_disk.steps import Steps, hash_file, run_blocking, run_steps
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.linux.checked_reads import DamagedFile, is_damage, read_checked
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.errors import NotFound
 
@@ -52,7 +53,7 @@ class BlobStore:
     def prepare(self) -> None:
         """Create the directory, and remove signatures orphaned by a crash."""
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
-        for file in self._root.glob("*.*"):
+        for file in matching(self._root, "*.*"):
             blob = file.with_suffix("")
             is_needed = os.path.lexists(blob) or self.reports.is_set_aside(blob)
             if file.suffix != _SIGNATURES or not is_needed:

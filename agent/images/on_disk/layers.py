@@ -24,7 +24,6 @@ import structlog
 from agent.disk.layer_writer import GZIP_MAGIC
 from agent.disk.overlay_layers import mounted_layers
 from agent.disk.tree_removal import remove_path, temporary_directory
-from agent.images import zstd
 from agent.images.manifest import Descriptor
 from agent.images.on_disk.blobs import BlobStore, LostBlob
 from agent.images.on_disk.layer_comparison import fix_tree, measure, tree_digest
@@ -375,9 +374,6 @@ class LayerStore:
     ) -> tuple[str, LayerFiles]:
         file, name = self._blobs.path(blob), f"layer {blob[:19]}"
         await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
-        if zstd.is_zstd(await asyncio.to_thread(_head, file)):  # the child cannot read it
-            async with zstd.decompressed(file) as plain:
-                return await unpacker.unpack(name, plain, target)
         with file.open("rb") as content, _reporting_offset(content.fileno(), on_read):
             return await unpacker.unpack(name, content.fileno(), target)
 

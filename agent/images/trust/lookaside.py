@@ -14,6 +14,7 @@ from yarl import URL
 
 from agent.images.trust.policy import scopes_of
 from agent.images.trust.signatures import OPENPGP, Signature
+from shoal.common.linux.listings import matching
 from shoal.common.outbound import http_client
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.formats.image_reference import Reference
@@ -65,7 +66,7 @@ def find_base(directory: Path, reference: Reference) -> str:
     """Return the base URL of the signatures for an image. Blocking."""
     sections: dict[str, _Section] = {}
     sources: dict[str, Path] = {}
-    for file in sorted(directory.glob("*.yaml")):
+    for file in sorted(matching(directory, "*.yaml")):
         found = _parse(file)
         default = {"": found.default_docker} if found.default_docker is not None else {}
         for scope, section in {**default, **(found.docker or {})}.items():

@@ -29,6 +29,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.linux.checked_reads import DamagedFile
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.host_problems import Remedy
@@ -75,10 +76,11 @@ class ManagedPlugins:
     async def adopt(self) -> None:
         """Adopt a previous agent's plugins, restarting exited ones in the background."""
         is_complete = True
-        for directory in list(self._settings.state.glob(ANY_ID)):
+        for directory in matching(self._settings.state, ANY_ID):
             try:
                 if not await asyncio.to_thread(os.path.lexists, directory / PLUGIN):
-                    if any(directory.glob("propagated-mount/*")):  # the data of its volumes
+                    # the data of its volumes
+                    if any(matching(directory, "propagated-mount/*")):
                         raise self.host.files.damaged.mark_lost(directory / PLUGIN)
                     await self._processes.erase(directory, self._settings.run / directory.name)
                     continue

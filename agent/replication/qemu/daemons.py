@@ -20,6 +20,7 @@ from agent.replication.qemu import command_lines, launcher
 from agent.replication.qemu.polling import poll_pauses
 from agent.runtime.oci.pidfd import Process
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.listings import matching
 from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import random_bytes
 
@@ -90,7 +91,9 @@ class Daemons:
     ) -> None:
         self.directory = directory
         self._starter, self._program = starter, program
-        self._known = [_adopt(path) for role in Role for path in directory.glob(f"{role}-*")]
+        self._known = [
+            _adopt(path) for role in Role for path in matching(directory, f"{role}-*")
+        ]
 
     def all(self, *roles: Role) -> list[Daemon]:
         """Return the processes of these roles: starting, running, or ended and not removed."""

@@ -15,6 +15,7 @@ import structlog
 
 from agent.runtime.oci.rootfs import resolve_devices
 from agent.runtime.oci.spec.request import ResolvedDevice, User
+from shoal.common.linux.listings import matching
 from shoal.model.container import DeviceRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import fold_keys
@@ -102,7 +103,7 @@ def read_devices(directories: Iterable[Path] = DIRECTORIES) -> Devices:
     """Read all devices; a file that cannot be read is logged and skipped."""
     found: dict[str, tuple[CdiFile, ContainerEdits]] = {}
     for directory in directories:
-        for file in sorted(directory.glob("*")):
+        for file in sorted(matching(directory, "*")):
             if file.suffix not in (".json", ".yaml", ".yml"):
                 continue
             try:

@@ -19,6 +19,7 @@ import msgspec
 from agent.runtime.runtime import BlockIOUsage, Stats
 from shoal.common.clock import Clock
 from shoal.common.linux.cgroup_files import read_control, read_counters
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import mounts
 
 ROOT = Path("/sys/fs/cgroup")
@@ -104,7 +105,7 @@ def unsupported_limits(cgroups: Hierarchies) -> frozenset[str]:
     return without_controller | frozenset(
         field
         for field, (controller, name) in files.items()
-        if not any(cgroups.directory(controller, "/").glob(name))
+        if not any(matching(cgroups.directory(controller, "/"), name))
     )
 
 

@@ -18,6 +18,7 @@ from agent.volumes.moving import blocks
 from agent.volumes.moving.directories import Directories, path_of
 from agent.volumes.moving.messages import Digests, Listing, Location, Writer
 from agent.volumes.moving.partial_copies import FILES
+from shoal.common.linux.listings import matching
 
 _SCHEMA = """
     PRAGMA locking_mode = EXCLUSIVE;
@@ -42,7 +43,7 @@ class Inventory:
         self.files = directory / FILES
         self.files.mkdir(exist_ok=True)
         name = f"inventory-{boot:x}"
-        for file in directory.glob("inventory-*"):
+        for file in matching(directory, "inventory-*"):
             if not file.name.startswith(name):
                 file.unlink()
         self._database = sqlite3.connect(directory / name, isolation_level=None)

@@ -11,6 +11,7 @@ from agent.disk import renames
 from agent.disk.tree_removal import remove_tree
 from shoal.common.clock import Clock
 from shoal.common.linux.disk_space import exhausted_part
+from shoal.common.linux.listings import matching
 from shoal.model.api.volume_moves import PARTIAL_COPY_TIME
 from shoal.model.errors import Conflict
 
@@ -48,7 +49,7 @@ class PartialCopies:
 
     def directories(self) -> list[Path]:
         """Return the directories of all copies, also half-deleted ones. Blocking."""
-        return list(self._root.glob("*"))
+        return matching(self._root, "*")
 
     def take(self, name: str, token: str, destination: Path) -> None:
         """Move away the copy that the pass with this token has completed. Blocking."""

@@ -44,7 +44,6 @@ from manager.store.feed import Feed
 from manager.store.keys import CLUSTER, describe_key, object_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.cluster.advertise import follow_agent_port
 from shoal.common.cluster.known_managers import save_managers
@@ -283,8 +282,8 @@ class Restorer(Struct, frozen=True):
     async def _apply(self, all_steps: Iterable[SeparationStep]) -> View:
         memory = Memory()
         feed, commit = Feed(self.kv, memory, self.rng), Commit(self.kv, memory, self.ids)
-        async with stoppable_group() as group:
-            group.start(feed.run(), name="feed")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(feed.run(), name="feed")
             await feed.ready()
             for step in all_steps:
                 groups = [Group((change,), "restore") for change in step(memory)]
@@ -293,7 +292,7 @@ class Restorer(Struct, frozen=True):
                     raise Internal(
                         f"the new store has refused {len(outcome.conflicts)} changes"
                     )
-            group.stop()
+            group.cancel()
         return memory
 
 

@@ -28,6 +28,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.programs.etcd_known_bugs import Version
 from shoal.common.host.supervisor_messages import Reply
+from shoal.common.linux.listings import matching
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.ids import ClusterID, NodeID
@@ -209,7 +210,7 @@ class EtcdMember:
         snapshots = self.data_directory / "member" / "snap"
 
         def has_snapshot() -> bool:
-            return any(snapshots.glob("*.snap"))
+            return any(matching(snapshots, "*.snap"))
 
         if has_snapshot():
             return

@@ -8,6 +8,7 @@ gets a new incarnation number, which outranks all old epochs and revisions. Call
 `manager.__main__`; safe to repeat after a crash at any point.
 """
 
+import asyncio
 from datetime import datetime
 from random import Random
 
@@ -21,7 +22,6 @@ from manager.store.feed import Feed
 from manager.store.keys import SESSIONS
 from manager.store.kv import KV, DeleteRange, Prefix
 from manager.store.memory import Memory
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.host.config import HostConfig
 from shoal.model.changes import Group, Update
@@ -51,13 +51,13 @@ async def force_new_cluster(
     await kv.txn((), (DeleteRange(Prefix(SESSIONS.encode())),))
     memory = Memory()
     feed = Feed(kv, memory, rng)
-    async with stoppable_group() as group:
-        group.start(feed.run(), name="feed")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(feed.run(), name="feed")
         await feed.ready()
         outcome = await Commit(kv, memory, ids).commit(
             [new_incarnation(memory, me, info, clock.now())]
         )
-        group.stop()
+        group.cancel()
     if outcome.conflicts:
         raise Unavailable("the cluster changed while it was taken over", retry_after=1.0)
     _log.warning("new cluster forced: this is its only manager", node=me)

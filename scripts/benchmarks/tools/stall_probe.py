@@ -54,9 +54,7 @@ class _Probe:
         used: dict[threading.Thread, float] = {}
         while True:
             time.sleep(0.005)
-            gc.disable()  # a collection inside the next call deadlocks Python 3.11
             frames = sys._current_frames()
-            gc.enable()
             for thread in threading.enumerate():
                 if (frame := frames.get(thread.ident or 0)) is None:
                     continue
@@ -76,7 +74,7 @@ class _Probe:
 
 
 def _place(frame: FrameType) -> str:
-    """Omit callers: walking a running thread's stack crashes Python 3.11."""
+    """Omit callers: walking a running thread's stack can crash Python."""
     return f"{Path(frame.f_code.co_filename).stem}.{frame.f_code.co_qualname}"
 
 

@@ -32,7 +32,6 @@ PROGRAMS = (
     Program("conmon", ("--version",), (2, 0, 25), "conmon"),
     Program("nft", ("--version",), (0, 9, 8), "nftables"),
     Program("ip", ("-V",), (), "iproute2"),
-    Program("zstd", ("--version",), (), "zstd"),
 )
 RUNC, CRUN = (
     Program(name, ("--version",), oldest, name)

@@ -16,6 +16,7 @@ import msgspec
 from shoal.cli.git_job.server import JobFailed, list_branches, scan_host_keys
 from shoal.common.pki.system_certificates import without_system_certificates
 from shoal.model.errors import ClusterError, is_temporary
+from shoal.path_errors import raise_path_errors
 from shoal.model.git.jobs import (
     DateCommits,
     DeployCommit,
@@ -29,6 +30,7 @@ from shoal.model.git.jobs import (
 
 def main() -> None:
     """Run the job. The working directory is its scratch space."""
+    raise_path_errors()
     job = msgspec.json.decode(sys.stdin.buffer.readline(), type=GitJob)
     threading.Thread(target=_end_with_agent, daemon=True).start()
     send = partial(_send, os.dup(1))

@@ -30,10 +30,8 @@ class Parser(argparse.ArgumentParser):
     _words: Sequence[str] = ()
 
     def __init__(self, *args: Any, **options: Any) -> None:
-        super().__init__(*args, **options)
-        # Python 3.14 would color the man page and the reference too. 3.14.0 even colors `prog`,
-        # by which examples, hidden names and removed flags are found.
-        self.color = False
+        # Colors would also get into the man page and the reference.
+        super().__init__(*args, **options | {"color": False})
 
     @property
     def commands(self) -> Mapping[str, "Parser"]:

@@ -34,6 +34,7 @@ from shoal.common.host.supervisor_messages import (
     STOP_CONTAINERS_FILE,
     Pids,
 )
+from shoal.common.linux.listings import matching
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
@@ -64,7 +65,7 @@ def _host_steps(config: HostConfig) -> Iterator[InstallStep]:
         )
     yield from links.docker_path_removal_steps(config)
     yield InstallStep(f"keep volumes, images and the cluster's data in {config.state}")
-    if any((images := config.replicated_volumes / "images").glob("*")):
+    if any(matching(images := config.replicated_volumes / "images", "*")):
         yield InstallStep(
             f"keep this host's copies of replicated volumes as disk images in {images};"
             " to get plain directories, run `shoal volume replicate --off` first"

@@ -1,14 +1,9 @@
-"""Keep background loops running.
-
-`LoopSupervisor` restarts a loop that failed or returned, with backoff. `StoppableGroup` is a
-TaskGroup that can be stopped (Python 3.11 has no `TaskGroup.cancel`).
-"""
+"""Keep background loops running: `LoopSupervisor` restarts one that ends, with backoff."""
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager
-from typing import Any, NoReturn, TypeVar
+from collections.abc import Awaitable, Callable
+from typing import NoReturn, TypeVar
 
 import structlog
 from msgspec import Struct
@@ -114,8 +109,8 @@ class _Restarts:
 async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
     """Await `run` in its own task, so an error cannot mask a cancellation.
 
-    Before Python 3.13, a TaskGroup that fails while being cancelled raises only the error, so a
-    retry loop that catches it would never stop.
+    Clean-up that fails during a cancellation raises only its error, so a retry loop that
+    catches it would never stop.
     """
     async with asyncio.TaskGroup() as group:
         task = group.create_task(outcome_of(run))
@@ -131,49 +126,3 @@ async def outcome_of(run: Callable[[], Awaitable[T]]) -> T | Exception:
         return await run()
     except Exception as error:  # noqa: BLE001 - the callers report or raise it
         return error
-
-
-class _Stop(Exception):
-    """Raised inside a StoppableGroup to stop it."""
-
-
-class StoppableGroup:
-    """A TaskGroup that can be stopped; create it with `stoppable_group`."""
-
-    def __init__(self, group: asyncio.TaskGroup) -> None:
-        self._group = group
-        self._stopping = False
-        self._tasks: dict[asyncio.Task[object], None] = {}  # ordered, for the simulation
-        self.body_has_ended = False
-
-    def start(self, work: Coroutine[Any, Any, object], *, name: str) -> None:
-        task = self._group.create_task(work, name=name)
-        self._tasks[task] = None
-        task.add_done_callback(self._tasks.pop)
-        if self._stopping:
-            task.cancel()
-
-    def stop(self) -> None:
-        """Cancel the group's tasks and end its `async with` block without an error."""
-        if not self._stopping:
-            self._stopping = True
-            self._group.create_task(self._stop(), name="stop")
-
-    async def _stop(self) -> None:
-        # Before Python 3.13 a group that exits with an error swallows an outside cancellation.
-        if not self.body_has_ended:
-            raise _Stop
-        for task in list(self._tasks):
-            task.cancel()
-
-
-@asynccontextmanager
-async def stoppable_group() -> AsyncIterator[StoppableGroup]:
-    """Open a group that `stop` exits cleanly; other failures are raised as usual."""
-    try:
-        async with asyncio.TaskGroup() as group:
-            stoppable = StoppableGroup(group)
-            yield stoppable
-            stoppable.body_has_ended = True
-    except* _Stop:
-        _log.debug("group stopped")

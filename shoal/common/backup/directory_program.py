@@ -1,6 +1,6 @@
 """The blocking calls on a backup directory, and a program that makes them for its parent.
 
-Runs in isolated Python, so it imports only the standard library and `synced_files`.
+Runs in isolated Python, so it imports only the standard library and two helpers.
 """
 
 import marshal
@@ -15,6 +15,7 @@ from queue import SimpleQueue
 from typing import Any, BinaryIO
 
 from shoal.common.linux.synced_files import sync_directory
+from shoal.path_errors import raise_path_errors
 
 LENGTH_BYTES = 4
 PROGRESS = 0
@@ -168,4 +169,5 @@ def main() -> None:
 
 
 if __name__ == "__main__":
+    raise_path_errors()
     main()

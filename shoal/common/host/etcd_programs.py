@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from shoal.common.host.config import HostConfig
 from shoal.common.host.programs.etcd_known_bugs import Version, find_version
+from shoal.common.linux.listings import matching
 from shoal.common.linux.programs import run_program
 
 _BUNDLED = Path(sys.prefix) / "etcd"
@@ -32,7 +33,7 @@ def choose_etcd(
     """
     bundled = [
         EtcdProgram(str(path.resolve()), find_version(path.parent.name))
-        for path in bundle.glob("*/etcd")
+        for path in matching(bundle, "*/etcd")
     ]
     if is_etcd_configured(config) or not bundled:
         return _ask(config.etcd)

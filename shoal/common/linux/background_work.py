@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from shoal.common.linux.cgroup_files import read_counters
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import cgroup_mounts
 
 KILLED_FIRST = 1000
@@ -137,7 +138,7 @@ def _create_leaves(group: str, name: str) -> list[Path]:
     """Create one program's cgroup, and remove the empty ones of earlier programs."""
     created = []
     for parent in _create(group):
-        for left in parent.glob("[0-9]*-[0-9]*"):
+        for left in matching(parent, "[0-9]*-[0-9]*"):
             daemon = left.name.partition("-")[0]
             is_own = daemon == str(os.getpid())
             if left.name not in _running and (is_own or not Path("/proc", daemon).exists()):

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from shoal.common.linux.listings import matching
 from shoal.common.linux.mountinfo import unescaped_path
 
 WITHOUT_DATA = frozenset({"tmpfs", "ramfs", "devtmpfs", "swap", "squashfs"})
@@ -42,12 +43,12 @@ def _of_fstab(file: Path) -> Iterator[BootMount]:
 
 
 def _of_units(directory: Path) -> Iterator[BootMount]:
-    for link in sorted(link for pattern in _ENABLED for link in directory.glob(pattern)):
+    for link in sorted(link for pattern in _ENABLED for link in matching(directory, pattern)):
         name = f"{link.stem}.mount"  # an automount unit starts the mount unit of its name
         unit = directory / name
         if not os.path.lexists(unit):
             unit = Path(os.path.realpath(link)).with_name(name)
-        files = (unit, *sorted((directory / f"{name}.d").glob("*.conf")))
+        files = (unit, *sorted(matching(directory / f"{name}.d", "*.conf")))
         settings = dict(pair for file in files for pair in _SETTING.findall(_text(file)))
         if "Where" in settings:
             yield BootMount(Path(settings["Where"]), settings.get("Type", ""), link)

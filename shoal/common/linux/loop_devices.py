@@ -3,10 +3,12 @@
 import os
 from pathlib import Path
 
+from shoal.common.linux.listings import matching
+
 
 def loop_devices() -> list[str]:
     """Return the names of all loop devices, attached or not."""
-    return [entry.name for entry in Path("/sys/block").glob("loop*")]
+    return [entry.name for entry in matching(Path("/sys/block"), "loop*")]
 
 
 def file_of(device: str) -> Path | None:

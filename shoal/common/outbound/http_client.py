@@ -30,7 +30,7 @@ def public_tls_context(
 ) -> ssl.SSLContext:
     """Create a TLS context that trusts the system's CAs, or those in the file `authorities`.
 
-    Use it for every connection to a server outside the cluster. Python 3.13 and later reject
+    Use it for every connection to a server outside the cluster. By default, Python rejects
     certificates that lack some extensions; many private CAs leave them out, and other programs
     accept that.
     """

@@ -4,7 +4,7 @@ import re
 import tarfile
 import zlib
 from collections.abc import Iterator
-from typing import IO, Final, cast
+from typing import IO, Final, cast, override
 
 from shoal.common.tar.stream import ChunkStream
 
@@ -63,9 +63,8 @@ class _Member(tarfile.TarInfo):
     """A tar header that raises on corruption, which tarfile would treat as the end."""
 
     @classmethod
-    def fromtarfile(  # type: ignore[explicit-override]  # `override` is no part of 3.11's typing
-        cls, tarfile_: tarfile.TarFile
-    ) -> "_Member":
+    @override
+    def fromtarfile(cls, tarfile_: tarfile.TarFile) -> "_Member":
         try:
             return super().fromtarfile(tarfile_)
         except (tarfile.EOFHeaderError, tarfile.EmptyHeaderError):  # type: ignore[attr-defined]
@@ -102,7 +101,8 @@ class ArchiveReader(tarfile.TarFile):
         self._extension: tuple[bytes, tuple[bytes, ...] | None] = b"", None
         super().__init__(fileobj=cast("IO[bytes]", stream), tarinfo=_Member)
 
-    def __iter__(self) -> Iterator[tarfile.TarInfo]:  # type: ignore[explicit-override]  # as above
+    @override
+    def __iter__(self) -> Iterator[tarfile.TarInfo]:
         while (member := self.next()) is not None:
             self.members: list[tarfile.TarInfo] = []  # else all stay in memory
             yield member
@@ -110,7 +110,8 @@ class ArchiveReader(tarfile.TarFile):
                 while (member := self._usual_member()) is not None:
                     yield member
 
-    def next(self) -> tarfile.TarInfo | None:  # type: ignore[explicit-override]  # as above
+    @override
+    def next(self) -> tarfile.TarInfo | None:
         """Let tarfile read the next member's headers, within limits."""
         file = self.fileobj
         self.fileobj = cast("IO[bytes]", _Headers(self._stream))

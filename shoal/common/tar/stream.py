@@ -1,10 +1,13 @@
 """Turns the chunks of an archive into a file that seeks only forward. Blocking."""
 
+import re
 import tarfile
 from collections.abc import Iterator
 from functools import partial
 from typing import IO, Final
 
+ZSTD: Final = re.compile(rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18")
+"""The start of a zstd stream: a frame, or a skippable frame as pzstd writes."""
 CHUNK: Final = 1 << 18
 
 

@@ -20,7 +20,6 @@ from manager.store.encryption import Sealer
 from manager.store.feed import Feed
 from manager.store.memory import Memory
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import SystemClock
 from shoal.common.cluster import rpc
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
@@ -155,14 +154,14 @@ class Lab:
         self.stores[address] = store
         await server.start()
         try:
-            async with stoppable_group() as group:
-                group.start(parts.lease.run(), name="presence")
-                group.start(parts.statuses.run(), name="statuses")
-                group.start(parts.draining.run(), name="draining")
-                group.start(sessions.run(), name="sessions")
+            async with asyncio.TaskGroup() as group:
+                group.create_task(parts.lease.run(), name="presence")
+                group.create_task(parts.statuses.run(), name="statuses")
+                group.create_task(parts.draining.run(), name="draining")
+                group.create_task(sessions.run(), name="sessions")
                 await until(lambda: parts.lease.lease is not None)
                 yield ManagerAddress(node_id=node, address=address), sessions
-                group.stop()
+                group.cancel()
         finally:
             sessions.end_all()
             await server.stop(0)

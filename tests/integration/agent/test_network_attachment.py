@@ -11,7 +11,6 @@ from agent.cluster.network_attachment import AttachmentClient, AttachRequest
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.cluster.known_managers import save_managers
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
@@ -84,8 +83,8 @@ async def test_container_is_attached_and_detached_idempotently(
         cluster = host.cluster()
         await cluster.restore()
         assert cluster.agent is not None
-        async with stoppable_group() as group:
-            group.start(cluster.agent.run(), name="agent")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(cluster.agent.run(), name="agent")
             place = await cluster.node.attach_network(WISH)
             assert place.network.name == "back"
             assert place.endpoint.addresses[0].endswith("/24")
@@ -104,7 +103,7 @@ async def test_container_is_attached_and_detached_idempotently(
             await cluster.node.detach_network(place.task)
             await until(lambda: not cluster.node.endpoints())
             await until(lambda: not cluster.last_assignments().networks)
-            group.stop()
+            group.cancel()
 
 
 async def test_restarted_agent_restores_its_attachments(lab: Lab, tmp_path: Path) -> None:
@@ -115,18 +114,18 @@ async def test_restarted_agent_restores_its_attachments(lab: Lab, tmp_path: Path
         first = host.cluster()
         await first.restore()
         assert first.agent is not None
-        async with stoppable_group() as group:
-            group.start(first.agent.run(), name="agent")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(first.agent.run(), name="agent")
             place = await first.node.attach_network(WISH)
-            group.stop()
+            group.cancel()
         second = host.cluster()
         await second.restore()
         assert second.agent is not None
         assert second.node.endpoints() == {place.task: "c" * 64}  # restored from the journal
-        async with stoppable_group() as group:
-            group.start(second.agent.run(), name="agent")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(second.agent.run(), name="agent")
             assert await second.node.attach_network(WISH) == place
-            group.stop()
+            group.cancel()
 
 
 async def test_new_address_is_awaited_while_the_journal_has_the_old_one(
@@ -139,22 +138,22 @@ async def test_new_address_is_awaited_while_the_journal_has_the_old_one(
         host.known = (manager,)
         first = host.cluster()
         await first.restore()
-        async with stoppable_group() as group:
-            group.start(first.agent.run(), name="agent")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(first.agent.run(), name="agent")
             old = await first.node.attach_network(WISH)
-            group.stop()
+            group.cancel()
         second = host.cluster()
         await second.restore()
         await second.node.detach_network(old.task)
-        async with asyncio.TaskGroup() as calls, stoppable_group() as group:
+        async with asyncio.TaskGroup() as calls, asyncio.TaskGroup() as group:
             attaching = calls.create_task(second.node.attach_network(WISH))
             stored = await until(
                 lambda: lab.memory.task(old.task), lambda task: task and task.networks
             )
             await asyncio.wait([attaching], timeout=0.5)
-            group.start(second.agent.run(), name="agent")
+            group.create_task(second.agent.run(), name="agent")
             new = await attaching
-            group.stop()
+            group.cancel()
         assert stored.networks[0].addresses != old.endpoint.addresses
         assert new.endpoint.addresses == stored.networks[0].addresses
 

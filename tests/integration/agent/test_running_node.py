@@ -16,7 +16,6 @@ from agent.cluster.session.status_report import Reports
 from agent.cluster.tasks.task_journal import Journal
 from agent.cluster.tasks.worker import Worker
 from agent.loops import LoopRunner
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.assignment import (
@@ -121,10 +120,10 @@ class Rig:
     async def running(self, *managers: ManagerAddress) -> AsyncIterator[RunningNode]:
         agent = self.make(managers)
         await agent.restore()
-        async with stoppable_group() as group:
-            group.start(agent.run(), name="agent")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(agent.run(), name="agent")
             yield agent
-            group.stop()
+            group.cancel()
 
 
 @pytest.fixture
@@ -308,17 +307,17 @@ async def test_tasks_keep_running_and_are_adopted_without_a_manager(lab: Lab, ri
         agent = rig.make([other])
         await agent.restore()
         agent.set_managers([other])
-        async with stoppable_group() as group:
-            group.start(agent.run(), name="agent")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(agent.run(), name="agent")
             await until(lambda: lab.status(task).state is TaskState.FAILED)
-            group.stop()
+            group.cancel()
 
 
 async def test_agent_switches_managers_only_for_a_later_incarnation(lab: Lab, rig: Rig) -> None:
     restored = ManagerAddress(node_id=NodeID("restored"), address="127.0.0.1:1")
-    async with lab.manager() as (manager, _), stoppable_group() as group:
+    async with lab.manager() as (manager, _), asyncio.TaskGroup() as group:
         agent = rig.make([manager])
-        group.start(agent.run(), name="agent")
+        group.create_task(agent.run(), name="agent")
         await until(lambda: agent.worker.network_applied)
         await agent.follow([restored], 7)
         await until(lambda: not agent.state().manager)
@@ -326,7 +325,7 @@ async def test_agent_switches_managers_only_for_a_later_incarnation(lab: Lab, ri
         assert agent.state().managers == (restored,)
         assert agent.manager_addresses() == (restored.address,)
         assert Journal(rig.state).load().stamp.incarnation == 7
-        group.stop()
+        group.cancel()
 
 
 async def test_promoted_node_finds_its_own_manager_after_the_others_are_lost(
@@ -412,9 +411,9 @@ async def test_task_waits_for_unassigned_task_that_still_writes_its_volume(rig: 
         await worker.apply(stamp, Assignments(tasks={key: task}))
         await until(lambda: worker.statuses()[key].state is TaskState.RUNNING)
 
-    async with stoppable_group() as group:
-        group.start(worker.run(), name="worker")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(worker.run(), name="worker")
         await run_only(TaskID("recent"), 1)
         await run_only(TaskID("restored"), 2)
         assert len(rig.host.running()) == 1
-        group.stop()
+        group.cancel()

@@ -113,7 +113,7 @@ async def test_oci_layout_is_loaded(store: ImageStore, compress: bool) -> None:
 async def test_zstd_archive_is_loaded(store: ImageStore, tmp_path: Path) -> None:
     [loaded] = await store.load(pieces(packed(docker_archive(BASE)), 777))
     assert loaded.image.repo_tags == ("demo:1",)
-    with pytest.raises(InvalidArgument, match="zstd stream is broken"):
+    with pytest.raises(InvalidArgument, match="the archive is truncated"):
         await store.load(pieces(packed(docker_archive(BASE))[:-9]))
     assert list((tmp_path / "images/tmp").iterdir()) == []
 
@@ -360,3 +360,10 @@ async def test_temporary_directory_is_removed_despite_cancellation(
         task.cancel()
     assert task.cancelled()
     assert not places[0].exists()
+
+
+async def test_zstd_archive_of_many_frames_is_loaded(store: ImageStore) -> None:
+    plain, skippable = docker_archive(BASE), b"\x50\x2a\x4d\x18\x02\0\0\0ab"
+    frames = [skippable + packed(plain[at : at + 99]) for at in range(0, len(plain), 99)]
+    [loaded] = await store.load(pieces(b"".join(frames), 3))
+    assert loaded.image.repo_tags == ("demo:1",)

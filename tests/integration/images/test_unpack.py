@@ -282,7 +282,7 @@ STREAMS = {
     "huge extended header": (_claiming(1 << 30, tarfile.XHDTYPE), "header of 1073741824"),
     "huge long name": (_claiming(1 << 30, tarfile.GNUTYPE_LONGNAME), "header of 1073741824"),
     "sparse bomb": (_sparse_bomb(), "larger than"),
-    "zstd": (b"\x28\xb5\x2f\xfd" + bytes(100), "empty file"),
+    "zstd": (b"\x28\xb5\x2f\xfd" + bytes(100), "zstd stream is broken"),
 }
 
 

@@ -13,7 +13,6 @@ from manager.nodes.membership.join_listener import (
     Limits,
     SignedCertificate,
 )
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.cluster.join_wire import MemberAnswer
 from shoal.common.pki.certificates import Role, load_chain, peer_of
 from shoal.common.pki.identity import CurrentIdentity
@@ -103,7 +102,7 @@ async def running_listener(
 ) -> AsyncIterator[RunningListener]:
     listener = JoiningListener(backend, current or backend.trust.current(), limits)
     opened: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-    async with stoppable_group() as group:
-        group.start(listener.run("127.0.0.1", 0, opened), name="joining")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(listener.run("127.0.0.1", 0, opened), name="joining")
         yield RunningListener(backend, await opened)
-        group.stop()
+        group.cancel()

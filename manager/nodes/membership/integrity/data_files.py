@@ -14,6 +14,7 @@ from typing import BinaryIO
 from manager.nodes.membership.integrity.database_file import applied_index
 from manager.nodes.membership.integrity.log_files import LogScan, is_valid_snapshot
 from shoal.common.linux.checked_reads import DamagedFile, is_damage
+from shoal.common.linux.listings import matching
 
 _NUMBERED = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})")
 
@@ -68,7 +69,7 @@ def _newest_snapshot(snap: Path, log: LogScan) -> int:
 
 
 def _numbered(directory: Path, suffix: str) -> list[Path]:
-    return sorted(p for p in directory.glob(f"*.{suffix}") if _NUMBERED.fullmatch(p.stem))
+    return sorted(p for p in matching(directory, f"*.{suffix}") if _NUMBERED.fullmatch(p.stem))
 
 
 @contextmanager

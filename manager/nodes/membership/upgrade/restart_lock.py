@@ -15,7 +15,6 @@ from manager.store import keys
 from manager.store.codec import decode
 from manager.store.kv import KV, CreateRevisionIs, Get, LeaseNotFound, Put, RangeResult
 from manager.store.lease import HeldLease, LeaseSettings, grant
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Node, NodeReport
@@ -67,10 +66,10 @@ class RestartTurn:
         try:
             await self._wait(self._try_to_take)
             assert self._lease is not None  # noqa: S101 - the turn is attached to it
-            async with stoppable_group() as group:
-                group.start(self._lease.keep(), name="lease of the turn")
+            async with asyncio.TaskGroup() as group:
+                group.create_task(self._lease.keep(), name="lease of the turn")
                 yield
-                group.stop()
+                group.cancel()
         finally:
             if self._lease is not None:
                 await self._lease.revoke()

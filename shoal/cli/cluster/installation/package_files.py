@@ -69,7 +69,7 @@ def _installed_from() -> Path | None:
 
 
 def _control_file(path: Path) -> bytes:
-    """Return the control file; nothing if it is compressed with zstd, unlike Shoal's."""
+    """Return the control file."""
     members: dict[str, tuple[int, int]] = {}
     total = path.stat().st_size
     with path.open("rb") as file:
@@ -85,8 +85,6 @@ def _control_file(path: Path) -> bytes:
             raise ValueError("truncated")
         name = next((name for name in members if name.startswith("control.tar")), "")
         start, size = members[name]
-        if name.endswith(".zst"):
-            return b""
         file.seek(start)
         with tarfile.open(fileobj=io.BytesIO(file.read(size))) as archive:
             control = archive.extractfile("./control")

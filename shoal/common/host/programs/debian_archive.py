@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from shoal.common.linux.listings import matching
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
 
@@ -125,7 +126,7 @@ def downloaded_packages(
             _run(*apt, "install", "--download-only", "--no-install-recommends", *packages)
         else:
             _run("env", f"--chdir={work}/archives", *apt, "download", *packages)
-        yield sorted((work / "archives").glob("*.deb"))
+        yield sorted(matching(work / "archives", "*.deb"))
 
 
 def _run(*command: str) -> str:

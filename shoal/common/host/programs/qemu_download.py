@@ -22,6 +22,7 @@ from shoal.common.host.programs.qemu_programs import (
     QemuPrograms,
     check_build,
 )
+from shoal.common.linux.listings import matching
 from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory, write_synced
 from shoal.model.errors import FailedPrecondition
@@ -73,7 +74,7 @@ def download_qemu(directory: Path, *, is_optional: bool = False) -> QemuPrograms
 
 def _assemble(unpacked: Path, target: Path) -> None:
     """Copy the programs, and only the libraries that they load."""
-    loader = next(unpacked.glob("usr/lib/*-linux-*/ld-linux*"), None)
+    loader = min(matching(unpacked, "usr/lib/*-linux-*/ld-linux*"), default=None)
     if loader is None:
         raise FailedPrecondition("the packages contain no dynamic loader")
     parts = [target / name for name in ("bin", "loader", "libexec", "lib")]

@@ -10,6 +10,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import BinaryIO
 
+from shoal.common.linux.listings import matching
+
 _LENGTH_BYTES = 8
 _MAX_RECORD_BYTES = 64 << 20
 _STATE_RECORD = b"\x08\x03"  # field 1, the type, is 3
@@ -23,7 +25,7 @@ def read_commit(state: str) -> tuple[int, datetime | None]:
 
     A forced new cluster keeps exactly the entries up to that index. Blocks; raises OSError.
     """
-    logs = sorted(Path(state, "etcd/data/member/wal").glob("*.wal"))
+    logs = sorted(matching(Path(state, "etcd/data/member/wal"), "*.wal"))
     if not logs:
         return 0, None
     commit = 0

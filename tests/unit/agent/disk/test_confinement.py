@@ -6,8 +6,8 @@ import io
 import json
 import lzma
 import subprocess
-import sys
 import tarfile
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -22,7 +22,7 @@ COMPRESSORS = {
     "gzip": gzip.compress,
     "bzip2": bz2.compress,
     "xz": lzma.compress,
-    "zstd": lambda data: subprocess.check_output(["zstd"], input=data),
+    "zstd": zstd.compress,
 }
 LATE_IMPORT = """
 import json, sys
@@ -44,9 +44,7 @@ def test_module_of_an_imported_package_is_not_loaded_from_the_new_root(tmp_path:
 
 
 @pytest.mark.parametrize("compressor", COMPRESSORS)
-def test_copy_program_reads_each_compression_that_this_python_knows(
-    tmp_path: Path, compressor: str
-) -> None:
+def test_copy_program_reads_each_compression(tmp_path: Path, compressor: str) -> None:
     plain = io.BytesIO()
     with tarfile.open(fileobj=plain, mode="w") as archive:
         archive.addfile(tarfile.TarInfo("file"))
@@ -58,7 +56,6 @@ def test_copy_program_reads_each_compression_that_this_python_knows(
         capture_output=True,
         check=False,
     )
-    is_known = compressor != "zstd" or sys.version_info >= (3, 14)
     outcome = json.loads(done.stderr.splitlines()[-1])
-    assert outcome.get("error") == (None if is_known else "InvalidArgument"), outcome
-    assert (tmp_path / "file").exists() == is_known
+    assert "error" not in outcome, outcome
+    assert (tmp_path / "file").exists()

@@ -4,9 +4,9 @@ import gzip
 import hashlib
 import io
 import json
-import subprocess
 import tarfile
 from collections.abc import AsyncIterator, Mapping
+from compression import zstd
 from typing import Any
 
 
@@ -33,10 +33,8 @@ def tar(*entries: tuple[tarfile.TarInfo, bytes]) -> bytes:
 
 
 def packed(plain: bytes) -> bytes:
-    """Compress a stream with zstd."""
-    return subprocess.run(
-        ["zstd", "-c", "-q"], input=plain, capture_output=True, check=True
-    ).stdout
+    """Compress a stream with zstd, with a checksum as its program does."""
+    return zstd.compress(plain, options={zstd.CompressionParameter.checksum_flag: 1})
 
 
 def sha(content: bytes) -> str:

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from agent.metrics.starvation import report_starvation
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.stalls import waited_seconds, watching_stalls
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
@@ -26,8 +25,8 @@ async def test_starved_host_is_reported_within_a_minute_until_it_recovers(
 ) -> None:
     problems = HostProblems(tmp_path)
     with watching_stalls():
-        async with stoppable_group() as group:
-            group.start(report_starvation(problems, waited_seconds), name="starvation")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(report_starvation(problems, waited_seconds), name="starvation")
             await run_for(60, runs=0.1, waits=0.02)
             assert problems.all() == (), "merely busy"
             await run_for(1, runs=1, waits=600)
@@ -37,7 +36,7 @@ async def test_starved_host_is_reported_within_a_minute_until_it_recovers(
             assert [problem.id for problem in problems.all()] == ["cpu/starved"]
             await asyncio.sleep(45)
             assert problems.all() == ()
-            group.stop()
+            group.cancel()
 
 
 @pytest.mark.looptime
@@ -50,10 +49,10 @@ async def test_cpu_quota_is_reported_whenever_its_periods_begin(
     await asyncio.sleep(0.1 - monotonic() % 0.1 + phase)
     began = monotonic()
     with watching_stalls():
-        async with stoppable_group() as group:
-            group.start(report_starvation(problems, waited_seconds), name="starvation")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(report_starvation(problems, waited_seconds), name="starvation")
             for period in range(1, 600):
                 await asyncio.sleep(0.005)
                 stall(began + period * 0.1 - monotonic())
             assert [problem.id for problem in problems.all()] == ["cpu/starved"]
-            group.stop()
+            group.cancel()

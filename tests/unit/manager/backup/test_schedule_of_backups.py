@@ -20,7 +20,6 @@ from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.kv import Put
 from shoal.cli.doctor.backup import judge_backup
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.encryption import decrypt
 from shoal.common.backup.file_names import times_of
@@ -77,12 +76,12 @@ async def test_failure_is_reported_and_next_backup_has_all_persistent_keys(
     place.touch()
     old = [f"shoal-{CLUSTER[:12]}-2020010{day}T000000Z.backup" for day in (1, 2)]
     foreign = [f"{old[0]}.keep", "shoal-another-20200101T000000Z.backup"]
-    async with running_manager() as manager, stoppable_group() as group:
+    async with running_manager() as manager, asyncio.TaskGroup() as group:
         memory, now = manager.memory, manager.clock.now()
         lease = (await manager.kv.lease_grant(600)).id
         await manager.kv.txn((), (Put(b"future/kind", b"\xff"), Put(b"passing", b"", lease)))
         files = BackupFiles(manager.kv, KEY, CLUSTER, manager.clock)
-        group.start(take_backups(manager, files.save), name="backups")
+        group.create_task(take_backups(manager, files.save), name="backups")
         await manager.write(
             *set_schedule(memory, request(str(place)), manager.sealer, now).changes
         )
@@ -96,7 +95,7 @@ async def test_failure_is_reported_and_next_backup_has_all_persistent_keys(
         assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)
         assert not overdue(memory, now)
         new = Path(backup_status(memory, now).last_location).name
-        group.stop()
+        group.cancel()
     assert set(await Directory(place).names("")) == {new, old[1], *foreign}
     snapshot = await read_snapshot(
         decrypt(Directory(place).read(new), "open sesame", new), 1 << 20
@@ -110,7 +109,7 @@ async def test_failure_is_reported_and_next_backup_has_all_persistent_keys(
 @pytest.mark.looptime
 async def test_backup_is_taken_once_while_the_store_is_full() -> None:
     saved: list[BackupSchedule] = []
-    async with running_manager() as manager, stoppable_group() as group:
+    async with running_manager() as manager, asyncio.TaskGroup() as group:
         memory, now = manager.memory, manager.clock.now()
 
         async def save(schedule: BackupSchedule, _: datetime | None) -> str:
@@ -119,11 +118,11 @@ async def test_backup_is_taken_once_while_the_store_is_full() -> None:
             return "/b/first"
 
         await manager.write(*set_schedule(memory, request(), manager.sealer, now).changes)
-        group.start(take_backups(manager, save), name="backups")
+        group.create_task(take_backups(manager, save), name="backups")
         await asyncio.sleep(60)
         manager.etcd.files.full.clear()
         assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)
-        group.stop()
+        group.cancel()
     assert len(saved) == 1
 
 
@@ -131,18 +130,18 @@ async def test_backup_is_taken_once_while_the_store_is_full() -> None:
 async def test_backup_is_taken_once_if_the_cleanup_of_images_fails() -> None:
     save, images = AsyncMock(return_value="/b/first"), no_images()
     images.clean_up.side_effect = OSError("too many open files")
-    async with running_manager() as manager, stoppable_group() as group:
+    async with running_manager() as manager, asyncio.TaskGroup() as group:
         memory, now = manager.memory, manager.clock.now()
         await manager.write(*set_schedule(memory, request(), manager.sealer, now).changes)
-        group.start(take_backups(manager, save, images), name="backups")
+        group.create_task(take_backups(manager, save, images), name="backups")
         await asyncio.sleep(60)
-        group.stop()
+        group.cancel()
     assert (save.await_count, backup_status(memory, now).last_location) == (1, "/b/first")
 
 
 @pytest.mark.looptime
 async def test_image_work_of_an_earlier_leader_does_not_hide_an_overdue_backup() -> None:
-    async with running_manager() as manager, stoppable_group() as group:
+    async with running_manager() as manager, asyncio.TaskGroup() as group:
         memory, now = manager.memory, manager.clock.now()
         busy = {"busy_until": now + timedelta(hours=2)}
         storage = storage_name(request().spec.destination)
@@ -157,9 +156,9 @@ async def test_image_work_of_an_earlier_leader_does_not_hide_an_overdue_backup()
         )
         later = now + timedelta(minutes=10)
         assert not overdue(memory, later)
-        group.start(take_backups(manager, lambda *_: asyncio.Future()), name="backups")
+        group.create_task(take_backups(manager, lambda *_: asyncio.Future()), name="backups")
         assert await wait_until(memory, lambda: "is overdue" in overdue(memory, later), 60)
-        group.stop()
+        group.cancel()
 
 
 def test_backup_is_overdue_if_no_leader_takes_it() -> None:
@@ -266,7 +265,10 @@ def test_slow_work_on_images_delays_no_backup_of_the_cluster(slow: str, backups:
     @virtual_test
     async def run() -> None:
         save, images, has_ended = AsyncMock(return_value="/b/one"), no_images(), asyncio.Event()
-        async with running_manager(clock=VirtualClock()) as manager, stoppable_group() as group:
+        async with (
+            running_manager(clock=VirtualClock()) as manager,
+            asyncio.TaskGroup() as group,
+        ):
             memory, now = manager.memory, manager.clock.now
 
             async def work() -> None:
@@ -279,7 +281,7 @@ def test_slow_work_on_images_delays_no_backup_of_the_cluster(slow: str, backups:
             getattr(images, slow).side_effect = work
             hourly = request(cron=f"{(now().minute + 30) % 60} * * * *")
             await manager.write(*set_schedule(memory, hourly, manager.sealer, now()).changes)
-            group.start(take_backups(manager, save, images), name="backups")
+            group.create_task(take_backups(manager, save, images), name="backups")
             await asyncio.sleep(5 * 60)
             assert (save.await_count, backup_status(memory, now()).is_due) == (1, True)
             await asyncio.sleep(3 * 3600)
@@ -287,6 +289,6 @@ def test_slow_work_on_images_delays_no_backup_of_the_cluster(slow: str, backups:
             has_ended.set()
             await asyncio.sleep(60)
             assert (save.await_count, backup_status(memory, now()).is_due) == (backups, False)
-            group.stop()
+            group.cancel()
 
     run()

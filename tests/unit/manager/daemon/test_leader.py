@@ -12,7 +12,6 @@ from manager.store.election import Candidate
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import Put
 from manager.store.leader_lease import ALONE_TTL
-from shoal.common.aio.background_loops import stoppable_group
 from tests.doubles.patience import FixedPatience, etcd_of_three
 
 
@@ -45,10 +44,10 @@ class Hosts:
 @pytest.mark.looptime
 async def test_new_leader_knows_how_long_the_old_one_was_unresponsive() -> None:
     hosts = Hosts()
-    async with stoppable_group() as group:
-        group.start(hosts.manager("m1").run(), name="m1")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(hosts.manager("m1").run(), name="m1")
         await hosts.leads.wait()
-        group.start(hosts.manager("m2").run(), name="m2")
+        group.create_task(hosts.manager("m2").run(), name="m2")
         await asyncio.sleep(5)
         hosts.leads.clear()
         died = asyncio.get_running_loop().time()
@@ -56,7 +55,7 @@ async def test_new_leader_knows_how_long_the_old_one_was_unresponsive() -> None:
         await hosts.leads.wait()
         elapsed = asyncio.get_running_loop().time() - died
         (_, first), (name, silence) = hosts.led
-        group.stop()
+        group.cancel()
     assert first == 0.0, "nobody led before"
     assert name == "m2"
     assert elapsed <= silence <= elapsed + PROBE_SECONDS + 0.02
@@ -76,12 +75,12 @@ async def test_one_missed_probe_does_not_depose_the_leader() -> None:
             return await super().answers(address, seconds=seconds)
 
     hosts = LossyHosts()
-    async with stoppable_group() as group:
-        group.start(hosts.manager("m1").run(), name="m1")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(hosts.manager("m1").run(), name="m1")
         await hosts.leads.wait()
-        group.start(hosts.manager("m2").run(), name="m2")
+        group.create_task(hosts.manager("m2").run(), name="m2")
         await asyncio.sleep(20)
-        group.stop()
+        group.cancel()
     assert hosts.probes > 20
     assert [name for name, _ in hosts.led] == ["m1"]
 
@@ -92,10 +91,10 @@ async def test_former_only_voter_that_hangs_with_its_long_lease_is_replaced() ->
     value = json.encode(Candidate("m1", "m1", is_alone=True))
     lease = await hosts.etcd.client().lease_grant(ALONE_TTL)
     hosts.etcd.state.txn((), (Put(LEADER_KEY, value, lease.id),))
-    async with stoppable_group() as group:
-        group.start(hosts.manager("m2").run(), name="m2")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(hosts.manager("m2").run(), name="m2")
         await asyncio.sleep(ALONE_LIMIT - 1)
         assert hosts.led == []
         await asyncio.sleep(2)
         assert [name for name, _ in hosts.led] == ["m2"]
-        group.stop()
+        group.cancel()

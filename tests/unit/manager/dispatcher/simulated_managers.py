@@ -23,7 +23,6 @@ from manager.store.kv import Prefix, Put
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
-from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.clock import SystemClock
 from shoal.model.assignment import Assignments, Difference, Stamp
 from shoal.model.changes import Create, Group, Update
@@ -63,7 +62,7 @@ class Manager(ManagerParts):
 
     def __init__(self, etcd: SimulatedEtcd, name: str) -> None:
         self.decryptions = 0
-        self.group: StoppableGroup | None = None
+        self.group: asyncio.TaskGroup | None = None
         memory, rng = Memory(), random.Random(2)
         sources = RandomSources(SeededIds(int(name[1:])), rng.randbytes, rng)
         env = OutsideServices().environment(NodeID(name), etcd.client(), memory, CLOCK, sources)
@@ -77,7 +76,7 @@ class Manager(ManagerParts):
         return super().decrypted_secrets()
 
     async def run(self) -> None:
-        async with stoppable_group() as self.group:
+        async with asyncio.TaskGroup() as self.group:
             for work in (
                 self.feed,
                 self.lease,
@@ -85,7 +84,7 @@ class Manager(ManagerParts):
                 self.statuses,
                 self.draining,
             ):
-                self.group.start(work.run(), name="part")
+                self.group.create_task(work.run(), name="part")
 
     def die(self, etcd: SimulatedEtcd) -> None:
         """Stop at once. The lease ends as well."""
@@ -93,7 +92,7 @@ class Manager(ManagerParts):
         assert self.group is not None
         self.kv.reachable = False
         self.sessions.end_all()
-        self.group.stop()
+        self.group.cancel()
         if lease is not None:
             etcd.expire(lease)
 
@@ -178,14 +177,14 @@ class Session:
         self._send(register=register)
         node, manager = self._agent.node, self._manager
         open_session = manager.dispatcher.serve_agent(node, self._requests(), self._receive)
-        async with stoppable_group() as group:
-            group.start(self._apply(), name="apply")
-            group.start(self._beat(), name="beat")
-            group.start(open_session, name="talk")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self._apply(), name="apply")
+            group.create_task(self._beat(), name="beat")
+            group.create_task(open_session, name="talk")
             await self.ended.wait()
             self._said.put_nowait(None)
             await until(lambda: manager.sessions.of(node) is None)
-            group.stop()
+            group.cancel()
 
     def _send(self, **what: Any) -> None:
         self._said.put_nowait(dispatcher_pb2.AgentMessage(**what))
@@ -236,7 +235,7 @@ class World:
         self.ids = SeededIds(seed)
         self.managers: dict[str, Manager] = {}
         self.agents: dict[str, Agent] = {}
-        self.group: StoppableGroup
+        self.group: asyncio.TaskGroup
 
     async def commit(self, *objects: StoredObject, new: bool = True) -> int:
         changes = tuple(Create(stored) if new else Update(stored) for stored in objects)
@@ -251,7 +250,7 @@ class World:
         await self.connect(agent, manager)
 
     async def connect(self, agent: Agent, manager: str) -> None:
-        self.group.start(agent.open_session(self.managers[manager]), name=agent.node)
+        self.group.create_task(agent.open_session(self.managers[manager]), name=agent.node)
         await agent.opened()
 
     async def task(self, name: str, node: str, *on: NetworkID, ports: Ports = ()) -> TaskID:
@@ -291,8 +290,8 @@ async def world(seed: int, managers: int) -> AsyncIterator[World]:
     """Run managers m1, m2, ..., with the network `back`."""
     made = World(seed)
     feed = Feed(made.kv, made.memory, random.Random(3))
-    async with stoppable_group() as made.group:
-        made.group.start(feed.run(), name="feed")
+    async with asyncio.TaskGroup() as made.group:
+        made.group.create_task(feed.run(), name="feed")
         await feed.ready()
         pool = NetworkPool(subnet="10.0.9.0/24", gateway="10.0.9.1")
         back: Network = replace(network("back"), vni=4100, pools=(pool,))
@@ -301,10 +300,10 @@ async def world(seed: int, managers: int) -> AsyncIterator[World]:
             manager = Manager(made.etcd, f"m{number}")
             made.managers[manager.node] = manager
             await made.commit(Node(id=manager.node))
-            made.group.start(manager.run(), name=manager.node)
+            made.group.create_task(manager.run(), name=manager.node)
             await manager.feed.ready()
             await until(lambda manager=manager: manager.lease.lease is not None)  # type: ignore[misc]
         yield made
         for agent in made.agents.values():
             agent.hang_up()
-        made.group.stop()
+        made.group.cancel()

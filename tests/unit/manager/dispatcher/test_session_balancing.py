@@ -59,11 +59,11 @@ class Cluster:
             spec = NodeSpec(role="manager")
             ready = replace(node, manager=info, spec=spec, state=NodeState.READY)
             await self._world.commit(ready, new=False)
-            self._world.group.start(self._balance(name), name="balancing")
+            self._world.group.create_task(self._balance(name), name="balancing")
         for number in range(agents):
             agent = Agent(f"n{number}")
             await self._world.add(agent, "m1")
-            self._world.group.start(self._stay(agent), name="stay")
+            self._world.group.create_task(self._stay(agent), name="stay")
 
     async def _balance(self, name: str) -> None:
         manager = self._world.managers[name]

@@ -14,7 +14,6 @@ from manager.store.commit import Commit
 from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.stalls import watching_stalls
 from shoal.model.assignment import Stamp
 from shoal.model.changes import Create, Group
@@ -73,19 +72,19 @@ async def running() -> AsyncIterator[Lab]:
     lab = Lab()
     commit = Commit(lab.etcd.client(), lab.memory, SeededIds(2))
     feed = Feed(lab.etcd.client(), lab.memory, random.Random(3))
-    async with stoppable_group() as group:
-        group.start(feed.run(), name="feed")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(feed.run(), name="feed")
         await feed.ready()
         await commit.commit([Group((Create(Node(id=NODE)),))])
-        group.start(lab.manager_lease.run(), name="presence")
-        group.start(lab.sessions.run(), name="sessions")
+        group.create_task(lab.manager_lease.run(), name="presence")
+        group.create_task(lab.sessions.run(), name="sessions")
         await until(
             lambda: lab.manager_lease.lease is not None and lab.memory.node(NODE) is not None,
             seconds=10,
             pause=0.05,
         )
         yield lab
-        group.stop()
+        group.cancel()
 
 
 async def test_closing_session_deletes_its_key() -> None:
@@ -214,8 +213,8 @@ async def test_long_lease_outlasts_a_stall_and_is_exchanged_once_the_manager_is_
     etcd, ttl, lost = SimulatedEtcd(random.Random(1)), Mock(return_value=20), Mock()
     lease = ManagerLease(etcd.client(), random.Random(1), ttl)
     lease.on_loss(lost)
-    async with stoppable_group() as group:
-        group.start(lease.run(), name="lease")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(lease.run(), name="lease")
         await asyncio.sleep(1)
         long = lease.lease
         stall(10)
@@ -225,7 +224,7 @@ async def test_long_lease_outlasts_a_stall_and_is_exchanged_once_the_manager_is_
         await asyncio.sleep(11)
         assert (etcd.lease_time_to_live(lease.lease).granted, lost.call_count) == (3, 1)
         assert etcd.lease_time_to_live(long).remaining, "its keys stay while agents reconnect"
-        group.stop()
+        group.cancel()
 
 
 async def test_stall_of_the_manager_is_no_silence_of_the_agent() -> None:

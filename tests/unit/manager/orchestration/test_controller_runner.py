@@ -14,7 +14,6 @@ from manager.orchestration.controller_runner import Context, Controller, Control
 from manager.state.view import awaits_take_over
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import DeleteRange
-from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.backups.take_over import PENDING, PendingTakeOver
@@ -34,7 +33,7 @@ DOUBLING = Backoff(first=1.0, cap=8.0, jitter=0.0)
 class Lab:
     """A runner with one controller. `runs` has the start time of each run."""
 
-    def __init__(self, store: ManagerStore, group: StoppableGroup) -> None:
+    def __init__(self, store: ManagerStore, group: asyncio.TaskGroup) -> None:
         self.store = store
         self.group = group
         self.runs: list[float] = []
@@ -52,7 +51,7 @@ class Lab:
         return Controller("tested", scope, lambda _, c: lambda: reconcile(c), **settings)
 
     def start(self, step: Step, scope: Scope = Scope.MANAGER, **more: Any) -> None:
-        self.group.start(self.runner.run([self.row(step, scope, **more)]), name="runner")
+        self.group.create_task(self.runner.run([self.row(step, scope, **more)]), name="runner")
 
     def new_node(self) -> Group:
         return Group((Create(Node(id=NodeID(self._ids.new()))),))
@@ -79,9 +78,9 @@ class Lab:
 
 @asynccontextmanager
 async def running() -> AsyncIterator[Lab]:
-    async with simulated_store() as store, stoppable_group() as group:
+    async with simulated_store() as store, asyncio.TaskGroup() as group:
         yield Lab(store, group)
-        group.stop()
+        group.cancel()
 
 
 async def idle(_: Context) -> None:
@@ -231,7 +230,7 @@ async def test_replaced_leader_writes_nothing_and_runs_no_more() -> None:
             return 0.0
 
         lab.start(slow_write, Scope.LEADER)
-        lab.group.start(lab.runner.lead(await lab.elect(), 0.0), name="lead")
+        lab.group.create_task(lab.runner.lead(await lab.elect(), 0.0), name="lead")
         await asyncio.sleep(1)
         await lab.elect("m2")
         await asyncio.sleep(100)
@@ -242,7 +241,9 @@ async def test_replaced_leader_writes_nothing_and_runs_no_more() -> None:
 async def test_slow_clean_up_delays_only_the_same_controller_in_the_next_epoch() -> None:
     async with running() as lab:
         stuck = lab.row(lambda _: uninterrupted(asyncio.sleep(60)), Scope.LEADER)
-        lab.group.start(lab.runner.run([stuck, lab.row(idle, Scope.LEADER)]), name="runner")
+        lab.group.create_task(
+            lab.runner.run([stuck, lab.row(idle, Scope.LEADER)]), name="runner"
+        )
         await lab.lead_for(1)
         await lab.lead_for(100)
         assert lab.pauses == [0, 1, 59]
@@ -304,9 +305,9 @@ async def test_overloaded_leader_staggers_the_controllers_that_can_wait(
 ) -> None:
     async with running() as lab:
         rows = [lab.row(idle, Scope.LEADER, can_wait=waits) for waits in (True, True, False)]
-        lab.group.start(lab.runner.run(rows), name="runner")
+        lab.group.create_task(lab.runner.run(rows), name="runner")
         lead = lab.runner.lead(await lab.elect(), 0.0, is_overloaded=is_overloaded)
-        lab.group.start(lead, name="lead")
+        lab.group.create_task(lead, name="lead")
         await asyncio.sleep(10)
         assert lab.pauses == pauses
 

@@ -12,11 +12,7 @@ from structlog.testing import CapturedCall, CapturingLogger
 
 from shoal.common import log
 from shoal.common.aio import background_loops
-from shoal.common.aio.background_loops import (
-    LoopSupervisor,
-    RestartPolicy,
-    stoppable_group,
-)
+from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.broadcast import Broadcast, Reader, Relist
 from shoal.common.aio.rate_limit import Rate, RateLimit
@@ -95,12 +91,12 @@ async def test_failing_loop_is_restarted_and_reported(logged: list[CapturedCall]
         raise Conflict(f"run {runs}")
 
     supervisor = LoopSupervisor(random.Random(1))
-    async with asyncio.timeout(5), stoppable_group() as group:
-        group.start(
+    async with asyncio.timeout(5), asyncio.TaskGroup() as group:
+        group.create_task(
             supervisor.keep_running("loop", loop, RestartPolicy(backoff=FAST)), name="loop"
         )
         await enough.wait()
-        group.stop()
+        group.cancel()
     assert [call.kwargs.get("in_a_row") for call in logged] == [1, None, 3]
     assert logged[1].args == ("loop ended",)
     assert [str(call.kwargs.get("exc_info")) for call in logged] == ["run 1", "None", "run 3"]
@@ -150,11 +146,11 @@ async def test_healthy_run_resets_failure_count(logged: list[CapturedCall]) -> N
         raise Conflict("x")
 
     supervisor = LoopSupervisor(random.Random(1))
-    async with asyncio.timeout(5), stoppable_group() as group:
+    async with asyncio.timeout(5), asyncio.TaskGroup() as group:
         settings = RestartPolicy(backoff=FAST, healthy_after=0.0)
-        group.start(supervisor.keep_running("loop", loop, settings), name="loop")
+        group.create_task(supervisor.keep_running("loop", loop, settings), name="loop")
         await enough.wait()
-        group.stop()
+        group.cancel()
     assert [call.kwargs["in_a_row"] for call in logged] == [1, 1, 1]
 
 
@@ -163,8 +159,8 @@ async def test_group_propagates_other_failures() -> None:
         raise Conflict("mine")
 
     async def own() -> None:
-        async with stoppable_group() as group:
-            group.start(fail(), name="fail")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(fail(), name="fail")
             await asyncio.Event().wait()
 
     with pytest.raises(ExceptionGroup) as caught:
@@ -176,7 +172,7 @@ async def test_group_can_be_cancelled_from_outside() -> None:
     entered = asyncio.Event()
 
     async def owner() -> None:
-        async with stoppable_group():
+        async with asyncio.TaskGroup():
             entered.set()
             await asyncio.Event().wait()
 
@@ -276,9 +272,9 @@ def test_repeated_error_of_asyncio_is_logged_once_a_second() -> None:
 @pytest.mark.parametrize("turns", [1, 2, 3, 4])
 async def test_a_group_that_stops_does_not_swallow_a_cancellation(turns: int) -> None:
     async def stop_a_group() -> None:
-        async with stoppable_group() as group:
-            group.start(asyncio.sleep(1), name="child")
-            group.stop()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(asyncio.sleep(1), name="child")
+            group.cancel()
         await asyncio.sleep(1)
 
     async with asyncio.TaskGroup() as outer:

@@ -16,7 +16,6 @@ from manager.store.feed import Feed
 from manager.store.keys import LEADER_KEY, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.model.changes import Create, Group, Update
 from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node, NodeSession
@@ -84,8 +83,8 @@ class Lab:
 @asynccontextmanager
 async def running() -> AsyncIterator[Lab]:
     lab = Lab()
-    async with stoppable_group() as group:
-        group.start(lab.feed.run(), name="feed")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(lab.feed.run(), name="feed")
         await lab.feed.ready()
         lab.epoch = await elect(lab.kv, "m2")
         managers = [Node(id=name, manager=ManagerInfo(addr=name)) for name in (M1, M2, M3)]
@@ -95,7 +94,7 @@ async def running() -> AsyncIterator[Lab]:
         for node, manager in ((M1, M3), (M2, M2), (M3, M1), (W1, M1), (W2, M3)):
             await lab.session(node, manager, f"of {node}")
         yield lab
-        group.stop()
+        group.cancel()
 
 
 async def test_dead_manager_and_its_agents_are_marked_disconnected() -> None:

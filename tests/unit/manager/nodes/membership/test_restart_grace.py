@@ -16,7 +16,6 @@ from manager.store.feed import Feed
 from manager.store.keys import LEADER_KEY, describe_key, session_key
 from manager.store.kv import DeleteRange, Put
 from manager.store.memory import Memory
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.model.changes import Create, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -69,8 +68,8 @@ class Lab:
 async def running() -> AsyncIterator[Lab]:
     lab = Lab()
     feed = Feed(lab.kv, lab.memory, random.Random(2))
-    async with stoppable_group() as group:
-        group.start(feed.run(), name="feed")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(feed.run(), name="feed")
         await feed.ready()
         epoch = await elect(lab.kv, "m1")
 
@@ -84,7 +83,7 @@ async def running() -> AsyncIterator[Lab]:
             await lab.kv.txn((), (Put(describe_key(name).encode(), report),))
             await lab.session(name)
         loop = ControlLoop(TABLE, lab.memory, commit(), lab.clock, lab.ids)
-        group.start(loop.run(), name="loop")
+        group.create_task(loop.run(), name="loop")
         grace = run_controller(
             "restart grace",
             lab.kv,
@@ -92,11 +91,11 @@ async def running() -> AsyncIterator[Lab]:
             lambda c: RestartGrace(lab.memory, c.commit, lab.clock, lab.answers).reconcile,
             epoch,
         )
-        group.start(grace, name="restart grace")
+        group.create_task(grace, name="restart grace")
         await asyncio.sleep(0.5)
         assert lab.state(W1) is lab.state(W2) is NodeState.READY
         yield lab
-        group.stop()
+        group.cancel()
 
 
 @pytest.mark.looptime

@@ -11,7 +11,6 @@ from unittest.mock import Mock
 import pytest
 
 from manager.ca.authority import DEFAULT_LIFETIME, Subject
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.cluster.certificate_renewal import IssuedCertificate, RenewalLoop, is_valid_at
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, IdentityStore
@@ -43,10 +42,10 @@ class Node:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        async with stoppable_group() as group:
-            group.start(self.loop.run(), name="renewal")
+        async with asyncio.TaskGroup() as group:
+            group.create_task(self.loop.run(), name="renewal")
             yield
-            group.stop()
+            group.cancel()
 
 
 async def test_certificate_from_the_future_is_retried_often_until_renewed(tmp_path) -> None:

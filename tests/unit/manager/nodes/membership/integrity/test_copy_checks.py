@@ -17,7 +17,6 @@ from manager.nodes.membership.integrity.digests import current_revision, digest_
 from manager.nodes.membership.integrity.origin import Origin
 from manager.store.keys import CLUSTER
 from manager.store.kv import Member, Put
-from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.quorum import StoreDigest
@@ -88,10 +87,10 @@ class Managers:
 
 @asynccontextmanager
 async def running(checks: CopyChecks) -> AsyncIterator[CopyChecks]:
-    async with stoppable_group() as group:
-        group.start(checks.run(), name="checks")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(checks.run(), name="checks")
         yield checks
-        group.stop()
+        group.cancel()
 
 
 @pytest.mark.parametrize("is_starting", [False, True])
