@@ -81,7 +81,7 @@ def prepare_container(place: JobPlace, server: Server) -> dict[str, Any]:
     request = ContainerRequest(
         id=place.id,
         config=ContainerConfig(
-            cmd=(python, "-I", "-S", "-X", "utf8", "-c", _START),
+            cmd=(python, "-I", "-S", "-c", _START),
             env=tuple(f"{name}={text}" for name, text in _variables(server).items() if text),
             working_dir=_SCRATCH,
         ),

@@ -8,7 +8,7 @@ the diff id, syncs and publishes.
 
 It imports no library, because it must start fast and nothing can be imported after chroot:
 
-    python -I -S -X utf8 unpack.py LIMITS_AS_JSON
+    python -I -S unpack.py LIMITS_AS_JSON
 
 Stdin is a socket with one message for each layer: the target directory, and descriptors of the
 blob and of a socket to the caller. The blob may grow until the caller shuts that socket down.

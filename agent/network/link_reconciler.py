@@ -7,6 +7,7 @@ and may run at any time and again.
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import batched
 
 import structlog
 
@@ -243,9 +244,9 @@ class LinkReconciler:
             ),
         ]
         logged, self.failures = self.failures, {}
-        for start in range(0, len(changes), BATCH_SIZE):
+        for batch in batched(changes, BATCH_SIZE, strict=False):
             with self._recording_failure(""):
-                self._send(changes[start : start + BATCH_SIZE])
+                self._send(batch)
         if changes:
             links = self.links()
         if "" in self.failures:

@@ -12,7 +12,6 @@ from manager.api.apps.deploys import DeployHandlers
 from manager.api.apps.history import HistoryHandlers
 from manager.api.apps.listing import AppListHandlers
 from manager.api.apps.probes import ProbeHandlers
-from manager.api.apps.removals import AppRemovalHandlers
 from manager.api.apps.settings import SettingsHandlers
 from manager.api.audit import AuditHandlers
 from manager.api.backend import Backend
@@ -55,7 +54,6 @@ def cluster_api(backend: Backend) -> Router:
         NetworkHandlers(backend, versions),
         AppListHandlers(backend),
         DeployHandlers(backend),
-        AppRemovalHandlers(backend),
         HistoryHandlers(backend),
         SettingsHandlers(backend),
         AlertHandlers(backend),
@@ -80,6 +78,7 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("observability", partial(load_observability, backend))
     router.bind_lazily("outdated", partial(load_outdated, backend))
     router.bind_lazily("recovery", partial(load_recovery, backend))
+    router.bind_lazily("removal", partial(load_removal, backend))
     router.bind_lazily("reviews", partial(load_reviews, backend))
     router.bind_lazily("usage", partial(load_usage, backend))
     ContainerHandlers(backend).add_to(router)
@@ -181,6 +180,14 @@ async def load_recovery(backend: Backend) -> tuple[object, ...]:
     from manager.api.backups.definition_restore import DefinitionRestoreHandlers
 
     return DefinitionRestoreHandlers(backend), DataRollbackHandlers(backend)
+
+
+async def load_removal(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers that remove an app. They read Compose files."""
+    await import_in_thread("manager.api.apps.removals")
+    from manager.api.apps.removals import AppRemovalHandlers
+
+    return (AppRemovalHandlers(backend),)
 
 
 async def load_reviews(backend: Backend) -> tuple[object, ...]:

@@ -57,13 +57,13 @@ def _merged_struct(old: _Value, new: _Value) -> dict[str, Any]:
 
 
 def _entries(mapping: _Value) -> dict[str, _Value]:
-    values = map(_Value, mapping.typed.values(), mapping.plain.values())
+    values = map(_Value, mapping.typed.values(), mapping.plain.values(), strict=False)
     return dict(zip(mapping.plain, values, strict=True))
 
 
 def _merged_list(old: _Value, new: _Value) -> list[Any]:
     typed, plain, merged = list(old.typed), list(old.plain), []
-    for item in map(_Value, new.typed, new.plain):
+    for item in map(_Value, new.typed, new.plain, strict=False):
         if item.typed in typed:
             position = typed.index(item.typed)
             merged.append(_merged(_Value(typed.pop(position), plain.pop(position)), item))

@@ -22,6 +22,7 @@ from shoal.cli.help.spellings import other_names
 from shoal.cli.help.topics import TOPICS, topic_named
 from shoal.common.error_text import printable_lines
 from shoal.common.pki.system_certificates import without_system_certificates
+lazy from shoal.model.errors import ClusterError
 
 
 class Verb(NamedTuple):
@@ -271,8 +272,6 @@ def _split(words: list[str]) -> tuple[list[str], list[str]]:
 
 
 def _run(run: Callable[[argparse.Namespace], int], arguments: argparse.Namespace) -> int:
-    from shoal.model.errors import ClusterError  # not at the top: `--help` does not need it
-
     try:
         code = run(arguments)
         sys.stdout.flush()

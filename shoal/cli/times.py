@@ -6,6 +6,7 @@ Each flag takes the forms that people type, and those of the API: RFC 3339 and U
 import re
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
+lazy from zoneinfo import ZoneInfo, available_timezones
 
 from shoal.common.engine_http.timestamps import (
     format_nanoseconds,
@@ -137,8 +138,6 @@ def _zone(name: str, flag: str) -> tzinfo | None:
         digits = name[1:].replace(":", "")
         offset = timedelta(hours=int(digits[:2]), minutes=int(digits[2:] or 0))
         return timezone(-offset if name[0] == "-" else offset)
-    from zoneinfo import ZoneInfo, available_timezones  # imported late: few times need it
-
     known = {zone.lower(): zone for zone in available_timezones()}
     if name.lower() not in known:
         raise InvalidArgument(f"{flag}: there is no time zone {name!r}")

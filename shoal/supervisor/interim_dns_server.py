@@ -14,6 +14,7 @@ import random
 import socket
 from collections.abc import Mapping
 from functools import partial
+from itertools import batched
 from pathlib import Path
 
 import structlog
@@ -89,8 +90,7 @@ def receive_sockets(connection: socket.socket) -> dict[str, int]:
 def _send_sockets(connection: socket.socket, descriptors: Mapping[str, int]) -> None:
     connection.settimeout(_SEND_SECONDS)
     names = list(descriptors)
-    for start in range(0, len(names), MAX_DESCRIPTORS):
-        batch = names[start : start + MAX_DESCRIPTORS]
+    for batch in batched(names, MAX_DESCRIPTORS, strict=False):
         socket.send_fds(connection, [" ".join(batch).encode()], [descriptors[n] for n in batch])
     connection.send(_LAST_MESSAGE)
 

@@ -23,6 +23,7 @@ _IMPORTED_AT_FIRST_USE = {
     Programs().manager: {
         "aiosmtplib",
         "jwt",
+        "yaml",
         "manager.api.observability.log_search",
         "manager.apps.rollout.canary.controller",
         "manager.apps.plan.planner",

@@ -128,4 +128,4 @@ def _matches_any(full: str, repository: str, patterns: Sequence[str]) -> bool:
 def _matches_pattern(name: str, pattern: str) -> bool:
     """Whether a name matches a shell pattern; `*` does not match a slash."""
     parts, wanted = name.split("/"), pattern.replace("[^", "[!").split("/")
-    return len(parts) == len(wanted) and all(map(fnmatchcase, parts, wanted))
+    return len(parts) == len(wanted) and all(map(fnmatchcase, parts, wanted, strict=True))

@@ -4,7 +4,7 @@ It reads each file once, and hashes an archive while it writes it. It gets the s
 file descriptors and follows no symbolic link in them. It confines itself to the directory that
 it writes to, and imports everything first, so that it never loads code from an image.
 
-    python -I -S -X utf8 copy_program.py '{"root": DIRECTORY}' < ORDER
+    python -I -S copy_program.py '{"root": DIRECTORY}' < ORDER
 
 The order, in the format of `marshal`, is a descriptor for each item number and a list of jobs.
 A job is a directory, an archive (either may be empty), and the fields of `Member` for each

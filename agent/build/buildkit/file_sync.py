@@ -8,6 +8,7 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import Any
 
 import grpc
@@ -76,8 +77,8 @@ class FileTransfer:
         """Request files by index, and yield their chunks in batches."""
         numbers = list(wanted)
         count = _FILES_IN_ONE_REQUEST if self._has_batches else _BATCH_FILES
-        for start in range(0, len(numbers), count):
-            sizes = dict.fromkeys(numbers[start : start + count], 0)
+        for batch in batched(numbers, count, strict=False):
+            sizes = dict.fromkeys(batch, 0)
             await self._write([_Packet(type=_REQUEST, ID=number) for number in sizes])
             while sizes:
                 yield await self._read_batch(wanted, sizes)

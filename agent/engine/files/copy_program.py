@@ -5,7 +5,7 @@ path. Volumes and binds are mounted as in the container, and symlinks cannot esc
 everything first and uses no name service, because after the chroot both would load the
 container's files.
 
-    python -I -S -X utf8 copy_program.py REQUEST_AS_JSON < archive > archive
+    python -I -S copy_program.py REQUEST_AS_JSON < archive > archive
 
 An empty line on stderr signals that the program has entered the root, which may then be
 unmounted elsewhere. The last line is a JSON object: `{}`, or `{"stat": ...}`, or the class name

@@ -12,6 +12,7 @@ import socket
 import struct
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
+from itertools import batched
 
 from shoal.common.aio.concurrent import run_all
 from shoal.common.linux.netns import in_namespace
@@ -43,7 +44,7 @@ async def probe_ports(
     targets: Sequence[Target], namespace: int | None = None
 ) -> dict[Target, Answer]:
     """Send one SYN to each target, from the agent's network namespace or another one."""
-    parts = (targets[at : at + _PER_SOCKET] for at in range(0, len(targets), _PER_SOCKET))
+    parts = batched(targets, _PER_SOCKET, strict=False)
     results = await run_all(_probe(part, namespace) for part in parts)
     return {target: answer for result in results for target, answer in result.items()}
 

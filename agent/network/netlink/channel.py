@@ -15,6 +15,7 @@ import socket
 import struct
 import threading
 from collections.abc import Iterator, Sequence
+from itertools import batched
 
 import msgspec
 
@@ -115,8 +116,8 @@ class Channel:
         Raises:
             OSError: the first request that was refused; those after it have been tried too.
         """
-        for start in range(0, len(requests), BATCH_SIZE):
-            self._apply_some(requests[start : start + BATCH_SIZE])
+        for batch in batched(requests, BATCH_SIZE, strict=False):
+            self._apply_some(batch)
 
     def _apply_some(self, requests: Sequence[Request]) -> None:
         first = self._sequence + 1

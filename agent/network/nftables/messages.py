@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cache
-from itertools import starmap
+from itertools import batched, starmap
 
 from msgspec.structs import replace
 
@@ -184,8 +184,7 @@ def _elements(
 ) -> Iterator[Request]:
     table, name, elements = content
     head = NFGENMSG + text(1, table) + text(2, name)
-    for start in range(0, len(elements), _MAX_ELEMENTS):
-        some = elements[start : start + _MAX_ELEMENTS]
+    for some in batched(elements, _MAX_ELEMENTS, strict=False):
         yield Request(what, kind, flags, head + nested(3, *starmap(_element, some)))
 
 

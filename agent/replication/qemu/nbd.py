@@ -8,6 +8,7 @@ import os
 import struct
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from itertools import batched
 from pathlib import Path
 
 from agent.replication.data_path import DataPathError
@@ -42,8 +43,7 @@ class Export:
 
     async def touch(self, offsets: Sequence[int]) -> None:
         """Write one byte at each offset."""
-        for start in range(0, len(offsets), _WRITES_IN_FLIGHT):
-            batch = offsets[start : start + _WRITES_IN_FLIGHT]
+        for batch in batched(offsets, _WRITES_IN_FLIGHT, strict=False):
             for offset in batch:
                 self._send(_WRITE, offset, 1, b"\0")
             for _ in batch:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import batched
 from typing import TypeVar
 
 from msgspec import Struct, field
@@ -136,8 +137,8 @@ def snapshot(picture: Picture) -> Iterator[StateChange]:
     """Yield the full state for a new client: everything but tasks first, then tasks."""
     whole = difference(Picture(), picture)
     yield replace(whole, reset=True, tasks=())
-    for start in range(0, len(whole.tasks), _TASKS_IN_A_LINE):
-        yield StateChange(tasks=whole.tasks[start : start + _TASKS_IN_A_LINE])
+    for tasks in batched(whole.tasks, _TASKS_IN_A_LINE, strict=False):
+        yield StateChange(tasks=tasks)
     yield StateChange(complete=True)
 
 

@@ -1,6 +1,7 @@
 """Chooses a new service's default for `/.dockerenv`, from the data that it will find."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import batched
 from typing import NamedTuple
 from urllib.parse import urlencode
 
@@ -71,9 +72,8 @@ def _requests(
             if view.keyed(OutdatedCopy, f"{node.id}/{name}") is None
         ]
         query += (("path", path) for path in paths)
-        for start in range(0, len(query), _NAMES_PER_REQUEST):
-            part = urlencode(query[start : start + _NAMES_PER_REQUEST])
-            yield node.id, f"{VOLUME_DOCKERENV.path()}?{part}"
+        for part in batched(query, _NAMES_PER_REQUEST, strict=False):
+            yield node.id, f"{VOLUME_DOCKERENV.path()}?{urlencode(part)}"
 
 
 def choose_default(spec: ServiceSpec, survey: Survey) -> Choice:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import batched
 from urllib.parse import urlencode
 
 import msgspec
@@ -43,8 +44,7 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
 
     async with asyncio.TaskGroup() as group:
         for node in list(view.nodes()):
-            for start in range(0, len(wanted), MAX_PATHS):
-                some = wanted[start : start + MAX_PATHS]
+            for some in batched(wanted, MAX_PATHS, strict=False):
                 group.create_task(add(node, some), name=f"host paths of {node.id}")
     return survey
 

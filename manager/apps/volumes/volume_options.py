@@ -6,6 +6,7 @@ be ignored. Messages name the options without their values, which may be passwor
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import batched
 from shlex import join, quote
 from typing import NamedTuple
 from urllib.parse import urlencode
@@ -105,8 +106,8 @@ async def _volumes_of(
     found: list[ListedVolume] = []
     try:
         async with awake_timeout(_ANSWER_SECONDS):
-            for start in range(0, len(patterns), _NAMES_IN_A_REQUEST):
-                names = {"name": patterns[start : start + _NAMES_IN_A_REQUEST]}
+            for some in batched(patterns, _NAMES_IN_A_REQUEST, strict=False):
+                names = {"name": some}
                 query = urlencode({"filters": msgspec.json.encode(names)})
                 _, body = await ask(node.id, f"/volumes?{query}", {})
                 found += msgspec.json.decode(body, type=VolumeList).volumes or ()

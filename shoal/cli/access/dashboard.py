@@ -23,6 +23,7 @@ from shoal.model.api.routes.shoal_routes import (
     DASHBOARD_TUNNEL,
 )
 from shoal.model.errors import ClusterError, InvalidArgument
+lazy from shoal.cli.domains import dashboard
 
 _NONE = "none"
 
@@ -103,8 +104,6 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _change_domain(client: Client, domain: str, email: str) -> None:
-    from shoal.cli.domains import dashboard  # its progress display is slow to import
-
     if domain.lower() == _NONE:
         await dashboard.remove_domain(client)
     else:

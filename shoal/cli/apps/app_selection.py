@@ -9,6 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.model.api.apps.deploys import AppStatus
 from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.errors import InvalidArgument
+lazy from shoal.cli.compose.project_name import project_name
 
 APP_VARIABLE = "SHOAL_APP"
 _APP = re.compile(r"\w[\w.-]*")
@@ -61,8 +62,6 @@ def current_app(arguments: argparse.Namespace) -> str:
     """Return the selected app, or an empty string. The app need not be deployed."""
     if named := app_flag(arguments) or app_variable():
         return named
-    from shoal.cli.compose.project_name import project_name  # YAML takes 30 ms to load
-
     try:
         directory = Path.cwd()
     except FileNotFoundError:  # the directory was deleted

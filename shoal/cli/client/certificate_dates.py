@@ -4,6 +4,8 @@ import ssl
 from pathlib import Path
 from shlex import quote
 
+lazy from cryptography import x509
+
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.formats.wording import utc_text
@@ -24,8 +26,6 @@ def why_server_is_outdated(error: ssl.SSLCertVerificationError) -> str:
 
 def why_client_is_outdated(file: Path) -> str:
     """Return the advice if the client certificate in a file is not valid now; else ""."""
-    from cryptography import x509  # imported late: only a failed connection needs it
-
     try:
         certificate = x509.load_pem_x509_certificate(file.read_bytes())
     except (OSError, ValueError):  # the caller reports the connection's own error

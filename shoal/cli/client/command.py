@@ -42,6 +42,8 @@ from shoal.common.error_text import printable
 from shoal.model.api.routes.docker_routes import INFO
 from shoal.model.api.routes.shoal_routes import API_VERSIONS
 from shoal.model.errors import ClusterError, ErrorCode, FailedPrecondition, Unavailable
+lazy from shoal.cli.client.tls import tls_dialer
+lazy from shoal.cli.client.token_connection import token_dialer
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
 
@@ -233,12 +235,8 @@ async def _local_socket(endpoint: Endpoint) -> AsyncIterator[str]:
         if isinstance(endpoint, SshEndpoint):
             dial = await stack.enter_async_context(ssh_dialer(endpoint, directory))
         elif isinstance(endpoint, TokenEndpoint):
-            from shoal.cli.client.token_connection import token_dialer
-
             dial = await token_dialer(endpoint, directory)
         else:
-            from shoal.cli.client.tls import tls_dialer  # its libraries take 0.1 s to load
-
             dial = await tls_dialer(endpoint)
         async with relay(directory / "api", dial):
             yield str(directory / "api")

@@ -3,12 +3,9 @@
 import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING
+lazy import sqlite3
 
 from shoal.model.errors import FailedPrecondition
-
-if TYPE_CHECKING:
-    import sqlite3
 
 _SCHEMA = """
 PRAGMA cache_size = -256;
@@ -23,7 +20,7 @@ _INSERT_BATCH = "INSERT OR IGNORE INTO files VALUES " + ",".join(["(?)"] * _BATC
 class WrittenFiles:
     """The files of one copy by device and inode, and the directories that it has created."""
 
-    def __init__(self, database: "sqlite3.Connection") -> None:
+    def __init__(self, database: sqlite3.Connection) -> None:
         self._database = database
         self._latest: set[str] = set()  # SQLite inserts a batch in half the time
 
@@ -57,8 +54,6 @@ def _identity(file: os.stat_result) -> str:
 @contextmanager
 def written_files() -> Iterator[WrittenFiles]:
     """SQLite creates its file only for a large copy, and deletes it at once."""
-    import sqlite3  # imported late, because most commands write no files
-
     try:
         with closing(sqlite3.connect("")) as database:
             database.executescript(_SCHEMA)

@@ -20,6 +20,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.api.host_problems import DISK_STALLED, advice_of
 from shoal.model.errors import InvalidArgument
+lazy from shoal.cli.doctor.other_host import run_over_ssh
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
 
@@ -45,8 +46,6 @@ def run(arguments: argparse.Namespace) -> int:
     if url := flags.pop("docker_host", None):
         endpoint = find_endpoint(url, "", os.environ)
         if isinstance(endpoint, SshEndpoint):
-            from shoal.cli.doctor.other_host import run_over_ssh  # local checks need no SSH
-
             return run_over_ssh(endpoint, flags)
         if not isinstance(endpoint, UnixEndpoint):
             raise InvalidArgument(

@@ -16,7 +16,6 @@ import msgspec
 from shoal.cli.git_job.server import JobFailed, list_branches, scan_host_keys
 from shoal.common.pki.system_certificates import without_system_certificates
 from shoal.model.errors import ClusterError, is_temporary
-from shoal.path_errors import raise_path_errors
 from shoal.model.git.jobs import (
     DateCommits,
     DeployCommit,
@@ -26,6 +25,8 @@ from shoal.model.git.jobs import (
     GitResult,
     ListBranches,
 )
+from shoal.path_errors import raise_path_errors
+lazy from shoal.cli.git_job.fetch import commit_times
 
 
 def main() -> None:
@@ -50,8 +51,6 @@ async def run_job(job: GitJob, scratch: Path, send: Callable[[GitEvent], None]) 
         if isinstance(job.work, ListBranches):
             return await list_branches(job.remote, scratch, with_default=job.work.with_default)
         if isinstance(job.work, DateCommits):
-            from shoal.cli.git_job.fetch import commit_times
-
             return await commit_times(job.remote, job.work.commits, scratch)
         return await scan_host_keys(job.remote)
     except JobFailed as error:

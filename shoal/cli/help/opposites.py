@@ -1,6 +1,7 @@
 """Recognizes words that look alike but mean the opposite, so that no hint suggests one."""
 
 import re
+lazy import difflib
 
 _NEGATION = r"no[nt]?-?|un|dis|de|in|re(?=m)|skip-?|without-?|dont-?"
 _PAIRS = (
@@ -48,6 +49,4 @@ def _negates(word: str, other: str) -> bool:
 
 
 def _likeness(one: str, other: str) -> float:
-    import difflib  # imported late: only typos need it
-
     return difflib.SequenceMatcher(None, one, other).ratio()

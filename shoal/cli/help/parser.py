@@ -30,8 +30,9 @@ class Parser(argparse.ArgumentParser):
     _words: Sequence[str] = ()
 
     def __init__(self, *args: Any, **options: Any) -> None:
+        super().__init__(*args, **options)
         # Colors would also get into the man page and the reference.
-        super().__init__(*args, **options | {"color": False})
+        self.color = False
 
     @property
     def commands(self) -> Mapping[str, "Parser"]:

@@ -41,6 +41,7 @@ from shoal.common.host.supervisor_messages import (
 from shoal.common.linux.deep_trees import remove_deep_tree
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
+lazy from shoal.cli.sandbox import mesh_cluster
 
 BOOT_SECONDS = 60
 STOP_SECONDS = 40
@@ -287,8 +288,6 @@ class Lifecycle:
         if bare:
             return
         if plan.mesh:
-            from shoal.cli.sandbox import mesh_cluster  # the API client is slow to import
-
             mesh_cluster.form(plan.hosts, self._say)
         else:
             cluster.form(plan.hosts, self._say)

@@ -15,6 +15,7 @@ from shoal.common.host.programs.qemu_programs import (
 from shoal.common.linux.dirty_pages import lift_dirty_page_limit
 from shoal.common.linux.loop_devices import file_of, loop_devices
 from shoal.model.errors import FailedPrecondition, Internal
+lazy from shoal.common.host.programs.qemu_download import download_qemu
 
 _RETRY_SECONDS = 24 * 3600
 _LOOP_CLR_FD = 0x4C01
@@ -31,10 +32,6 @@ def provide_program(say: Callable[[str], None]) -> None:
     with suppress(FailedPrecondition):
         find_qemu()
         return
-    from shoal.common.host.programs.qemu_download import (
-        download_qemu,  # needed once on a machine
-    )
-
     failed = directory.with_name(f"{directory.name}.failed")
     with suppress(OSError):
         if SystemClock().now().timestamp() - failed.stat().st_mtime < _RETRY_SECONDS:

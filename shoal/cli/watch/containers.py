@@ -6,6 +6,7 @@ import posixpath
 import tarfile
 from collections import deque
 from collections.abc import Callable
+from itertools import batched
 
 from msgspec import Struct
 
@@ -49,8 +50,7 @@ class Container:
                 )
         written = set(changes.written)
         removed = [rule.in_container(path) for path in changes.removed if path not in written]
-        for start in range(0, len(removed), _PATHS_AT_ONCE):
-            paths = removed[start : start + _PATHS_AT_ONCE]
+        for paths in batched(removed, _PATHS_AT_ONCE, strict=False):
             await self.run(Command(command=("rm", "-rf", *paths), user="0"))
 
     async def restart(self) -> None:

@@ -33,7 +33,7 @@ def wait_for_children_without_threads() -> None:
 
 def isolated_python(script: Path) -> tuple[str, ...]:
     """Return a command that runs a script in isolated Python, without site-packages."""
-    python = sys.executable, "-I", "-S", "-X", "utf8"
+    python = sys.executable, "-I", "-S"
     return *python, "-c", _RUN_FROM_BYTECODE, str(Path(shoal.__file__).parents[1]), str(script)
 
 

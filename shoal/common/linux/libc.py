@@ -1,7 +1,7 @@
 """System calls that Python's `os` lacks, always or in conda-forge's build. Blocking.
 
-They raise OSError. Imports only the standard library, because isolated programs use it. `typing`
-and `signal` would double the time in which those start.
+They raise OSError. Imports only the standard library, because isolated programs use it.
+`typing` and `signal` would double the time in which those start.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Starts a program in a session of its own, so that it outlives its parent. Blocking.
 
-conda-forge's Python is built for a glibc whose `posix_spawn` cannot do that, so this calls libc.
+conda-forge's Python is built for a glibc whose `posix_spawn` cannot do that, so this
+calls libc.
 """
 
 import ctypes

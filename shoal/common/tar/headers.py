@@ -53,7 +53,9 @@ def header(
     """Like `entry_header`; `facts` are mode with file type, uid, gid, size and time in ns."""
     mode, uid, gid, size, time = facts
     kind = _TYPES[stat.S_IFMT(mode)]
-    extended = b"".join(map(_record, records, records.values())) if records else b""
+    extended = (
+        b"".join(map(_record, records, records.values(), strict=True)) if records else b""
+    )
     target = device_numbers = b""
     if kind == tarfile.REGTYPE and link:
         kind = tarfile.LNKTYPE

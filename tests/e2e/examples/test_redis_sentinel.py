@@ -24,15 +24,15 @@ class Sentinel(ClusteredScenario):
         roles = {member: self.ask(member, "role") for member in self.members}
         states = sorted(role[3] if role[0] == "slave" else role[0] for role in roles.values())
         flaws = [] if states == ["connected", "connected", "master"] else [str(roles)]
-        for sentinel in SENTINELS:
-            servers = [self.ask(sentinel, "sentinel", "master", "main")]
-            servers += self.ask(sentinel, "sentinel", "replicas", "main")
-            peers = self.ask(sentinel, "sentinel", "sentinels", "main")
+        for watcher in SENTINELS:
+            servers = [self.ask(watcher, "sentinel", "master", "main")]
+            servers += self.ask(watcher, "sentinel", "replicas", "main")
+            peers = self.ask(watcher, "sentinel", "sentinels", "main")
             listed = [(found["ip"], found["flags"]) for found in (*servers, *peers)]
-            assert len(servers) <= 3, f"{sentinel} lists a server twice: {listed}"
+            assert len(servers) <= 3, f"{watcher} lists a server twice: {listed}"
             flags = [flags for _, flags in listed]
             if flags != ["master", "slave", "slave", "sentinel", "sentinel"]:
-                flaws.append(f"{sentinel}: {listed}")
+                flaws.append(f"{watcher}: {listed}")
         return flaws
 
     def ask(self, service, *words):

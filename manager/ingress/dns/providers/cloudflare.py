@@ -3,6 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
+from itertools import batched
 from typing import Any, override
 
 from octodns_cloudflare import CloudflareProvider
@@ -91,9 +92,9 @@ class Cloudflare(Client):
             yield "deletes", {"id": key}
 
     def _send(self, changes: Sequence[_Change]) -> None:
-        for start in range(0, len(changes), _BATCH):
+        for batch in batched(changes, _BATCH, strict=False):
             body: defaultdict[str, list[dict[str, Any]]] = defaultdict(list)
-            for kind, item in changes[start : start + _BATCH]:
+            for kind, item in batch:
                 body[kind].append(item)
             result = self._provider._request("POST", f"{self._path}/batch", data=body)["result"]
             for item in body["deletes"]:

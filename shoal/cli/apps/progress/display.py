@@ -10,6 +10,7 @@ from typing import Protocol
 from shoal.cli.apps.progress.display_text import plain_text
 from shoal.cli.apps.progress.plain_lines import PlainLines
 from shoal.model.api.apps.deploys import Progress
+lazy from shoal.cli.apps.progress.terminal_display import terminal_display
 
 _SUMMARY_SECONDS = 5
 
@@ -59,10 +60,6 @@ def open_display(title: str, mode: str) -> Iterator[Display]:
     """Yield the display for a value of `--progress`."""
     display = None
     if mode != "plain" and sys.stderr.isatty():
-        from shoal.cli.apps.progress.terminal_display import (
-            terminal_display,  # rich is slow to import
-        )
-
         display = terminal_display(title)
     if display is None:
         with closing(PlainDisplay()) as plain:

@@ -18,13 +18,12 @@ from shoal.common.aio.polling import Pace
 from shoal.model.api.apps.lifecycle import LifecycleRequest
 from shoal.model.api.routes.shoal_routes import APP_START
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+lazy from shoal.cli.apps.progress.display import open_display
+lazy from shoal.cli.apps.rollout import RolloutClient
 
 
 async def _wake(client: Client, app: str, target: Target) -> None:
     """Start a sleeping service; return once a task runs, without waiting for it to settle."""
-    from shoal.cli.apps.progress.display import open_display
-    from shoal.cli.apps.rollout import RolloutClient
-
     name = target.services[0].name
     request = LifecycleRequest(services=(name,))
     with open_display(f"Waking {app}/{name}", "auto") as display, first_error():

@@ -36,6 +36,7 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.stored_causes import Why, parse_cause
+lazy from shoal.cli.apps.tasks.undeployed_service import explain_if_undeployed
 
 _NO_DETACH_KEYS = {"detachKeys": "ctrl-@,ctrl-^,ctrl-_,ctrl-@"}
 """Nobody types these. Docker's default would hold back Ctrl-P, which shells use."""
@@ -71,10 +72,6 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
     try:
         app, service = await find_service(client, arguments, arguments.target)
     except NotFound:
-        from shoal.cli.apps.tasks.undeployed_service import (
-            explain_if_undeployed,  # it loads YAML
-        )
-
         await explain_if_undeployed(client, arguments)
         raise
     output = current_run()

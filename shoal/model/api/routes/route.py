@@ -25,6 +25,7 @@ Feature = Literal[
     "observability",
     "outdated",
     "recovery",
+    "removal",
     "replication",
     "review files",
     "reviews",

@@ -45,11 +45,15 @@ APP_MARK_FAILED = Route("POST", "/shoal/v1/apps/{app}/versions/{number}/fail", D
 """Mark a version failed."""
 APP_NOTE_FAILED_DEPLOY = Route("POST", "/shoal/v1/apps/{app}/deploy/fail", DEPLOYER)
 """Record a failed deploy."""
-APP_PLAN_REMOVAL = Route("GET", "/shoal/v1/apps/{app}/removal", DEPLOYER, stream=True)
+APP_PLAN_REMOVAL = Route(
+    "GET", "/shoal/v1/apps/{app}/removal", DEPLOYER, stream=True, feature="removal"
+)
 """Plan an app's removal."""
-APP_REMOVAL_WAIT = Route("GET", "/shoal/v1/apps/{app}/removal/wait", DEPLOYER)
+APP_REMOVAL_WAIT = Route(
+    "GET", "/shoal/v1/apps/{app}/removal/wait", DEPLOYER, feature="removal"
+)
 """Say what the removal of an app waits for."""
-APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER)
+APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER, feature="removal")
 """Remove the app."""
 APP_STOP = Route("POST", "/shoal/v1/apps/{app}/stop", DEPLOYER, feature="lifecycle")
 """Stop services."""

@@ -91,7 +91,7 @@ def test_pages_of_two_hosts_have_each_line_once(
 def test_tail_skips_earlier_times_of_each_task(tmp_path: Path, tail: int, kept: str) -> None:
     host = Host(tmp_path)
     for task in ("web.1.a", "web.2.b"):
-        host.log(task, list(map(out, (1, 2, 3, 3, 4), "abcde")))
+        host.log(task, list(map(out, (1, 2, 3, 3, 4), "abcde", strict=False)))
     host.remove("web.2.b")
     search = LogSearch(after="0", whole=True, tail=tail)
     assert sorted(texts(host.page(search, 999))) == sorted(2 * kept)

@@ -117,7 +117,8 @@ def test_tail_counts_a_long_trace_once_and_a_follower_continues_it(tmp_path: Pat
     host = Host(tmp_path)
     trace = ["java.lang.StackOverflowError", *(f"\tat a.B.c(B.java:{n})" for n in range(1500))]
     host.log(
-        "web.1.a", [out(1, "ERROR earlier"), out(1, "ok"), *map(out, range(2, 9999), trace)]
+        "web.1.a",
+        [out(1, "ERROR earlier"), out(1, "ok"), *map(out, range(2, 9999), trace, strict=False)],
     )
     with host.open(
         LogSearch(level="error", keeps_traces=True, after="0", tail=1, follow=True)
@@ -200,7 +201,10 @@ def test_context_of_each_task_is_that_of_grep(
     host, rng, expected = Host(tmp_path), random.Random(1), {}
     for task in ("web.1.a", "web.2.b"):
         written = [f"{n} {'hit' * (rng.random() < 0.01)} {'x' * 150}" for n in range(900)]
-        host.log(task, [*map(Record, range(1, 901), written), part(999, "unfinished hit")])
+        host.log(
+            task,
+            [*map(Record, range(1, 901), written, strict=False), part(999, "unfinished hit")],
+        )
         command = ["grep", f"-B{before}", f"-A{later}", "hit"]
         given = "\n".join([*written, "unfinished hit"])
         expected[task] = subprocess.check_output(command, input=given, text=True).splitlines()
@@ -219,11 +223,12 @@ def test_context_of_each_task_is_that_of_grep(
 def test_follower_gets_context_once_with_tail(tmp_path: Path) -> None:
     host = Host(tmp_path)
     host.log(
-        "web.1.a", list(map(out, range(1, 9), ["a", "hit", "b", "c", "d", "hit", "e", "f"]))
+        "web.1.a",
+        list(map(out, range(1, 9), ["a", "hit", "b", "c", "d", "hit", "e", "f"], strict=False)),
     )
     search = LogSearch(pattern="hit", lines_before=2, lines_after=1, after="0", tail=1)
     with host.open(replace(search, follow=True)) as logs:
         lines = [line for page in logs.pages(999) for line in page.lines]
         assert [line.text for line in last_matches(lines, 1, 2)] == ["c", "d", "hit", "e"]
-        host.log("web.1.a", list(map(out, range(9, 12), ["hit", "g", "h"])))
+        host.log("web.1.a", list(map(out, range(9, 12), ["hit", "g", "h"], strict=False)))
         assert texts(*logs.new_pages()) == ["f", "hit", "g"]
