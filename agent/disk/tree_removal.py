@@ -16,8 +16,7 @@ from shoal.common.linux.mountinfo import mount_points_below
 def remove_tree(directory: Path) -> None:
     """Remove a directory tree, if it exists. Blocking.
 
-    Symbolic links are not followed. Trees that exceed Python's recursion limit are removed with
-    `rm`.
+    Symbolic links are not followed. Very deep trees are removed with `rm`.
 
     Raises:
         OSError: something cannot be removed; or something is mounted in the tree, which is

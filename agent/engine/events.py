@@ -6,6 +6,7 @@ A subscriber that falls too far behind is disconnected, and can resubscribe.
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 
 import msgspec
 
@@ -58,19 +59,20 @@ class Subscription:
 
     def __init__(self, bus: "EventBus") -> None:
         self._bus = bus
-        self._queue: asyncio.Queue[Event | None] = asyncio.Queue(_BACKLOG + 1)
+        self._queue: asyncio.Queue[Event] = asyncio.Queue(_BACKLOG)
 
     def offer(self, event: Event) -> bool:
         """Queue an event. Returns False and ends the subscription if the queue is full."""
-        if self._queue.qsize() >= _BACKLOG:
-            self._queue.put_nowait(None)
+        if self._queue.full():
+            self._queue.shutdown()
             return False
         self._queue.put_nowait(event)
         return True
 
     async def __aiter__(self) -> AsyncIterator[Event]:
-        while (event := await self._queue.get()) is not None:
-            yield event
+        with suppress(asyncio.QueueShutDown):
+            while True:
+                yield await self._queue.get()
 
     def __enter__(self) -> "Subscription":
         return self

@@ -128,7 +128,7 @@ class Sessions:
 
     def unseal(self, text: str, kind: type[T]) -> T:
         try:
-            sealed = base64.b64decode(text, b"-_", validate=True)
+            sealed = base64.b64decode(text, b"-_", ignorechars=b"")
             plain = self._operations.sealer.open(sealed, kind.__name__)
         except (ValueError, Internal) as error:
             raise Unauthenticated("there is no valid session: log in") from error

@@ -95,7 +95,7 @@ def parse_token(text: str, source: TokenSource = IN_VARIABLE) -> Token:
         )
     encoded, reader = word.removeprefix(TOKEN_PREFIX).rstrip("="), zlib.decompressobj()
     try:
-        packed = base64.b64decode(encoded + "=" * (-len(encoded) % 4), b"-_", validate=True)
+        packed = base64.b64decode(encoded, b"-_", padded=False, ignorechars=b"")
         content = reader.decompress(packed, _MAX_BYTES)
         if reader.eof and not reader.unused_data:
             return msgspec.json.decode(content, type=Token)

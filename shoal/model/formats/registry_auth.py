@@ -61,7 +61,8 @@ def unbind_auth(header: str, registry: str) -> str:
 def _stored_fields(header: str) -> dict[str, object]:
     """Read any JSON object."""
     # COMPAT(stored 0.1): 0.1 stored what the client had sent.
-    return msgspec.json.decode(base64.urlsafe_b64decode(f"{header}==="), type=dict[str, object])
+    content = base64.urlsafe_b64decode(header.translate(_TO_URL_SAFE))
+    return msgspec.json.decode(content, type=dict[str, object])
 
 
 def _encode(value: object) -> str:
@@ -112,8 +113,7 @@ def _decode(header: str, kind: type[T], name: str) -> T | None:
     if not text:
         return None
     try:
-        padded = text + "=" * (-len(text) % 4)
-        value = msgspec.json.decode(base64.b64decode(padded, altchars=b"-_", validate=True))
+        value = msgspec.json.decode(base64.b64decode(text, b"-_", validate=True, padded=False))
         return msgspec.convert(fold_keys(value, kind), kind | None)
     except (binascii.Error, ValueError, msgspec.MsgspecError, RecursionError) as error:
         raise InvalidArgument(f"invalid {name} header: {error}", field=name) from error
