@@ -40,7 +40,6 @@ SHARED_MODULES = (
     "shoal.model.access.privileges",
     "shoal.model.api.host_usage",
     "shoal.model.api.missing_answers",
-    "shoal.model.api.node_checks.host_paths",
     "shoal.model.api.node_checks.image_launch",
     "shoal.model.api.quorum",
     "shoal.model.api.reboots",
