@@ -54,7 +54,7 @@ def _unzstd(chunks: Iterator[bytes]) -> Iterator[bytes]:
     """Decompress all frames in chunks. The library refuses a window of over 128 MiB."""
     try:
         with zstd.open(cast("IO[bytes]", ChunkStream(chunks))) as plain:
-            yield from chunks_of(plain)
+            yield from chunks_of(cast("IO[bytes]", plain))
     except (zstd.ZstdError, EOFError) as error:
         raise Refused(f"its zstd stream is broken: {error}") from error
 

@@ -6,7 +6,7 @@ and may run at any time and again.
 """
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import batched
 
 import structlog
@@ -351,7 +351,7 @@ class LinkReconciler:
             *(route_requests.new_route(index, *r) for r in sorted(wanted - routes)),
         ]
 
-    def _send(self, requests: list[Request]) -> None:
+    def _send(self, requests: Sequence[Request]) -> None:
         if requests:
             shown = [request.what for request in requests[:_MAX_LOGGED]]
             _log.debug("network changed", count=len(requests), changes=shown)

@@ -46,7 +46,7 @@ async def scratch_member(config: HostConfig) -> AsyncIterator[KV]:
                     raise Unavailable(f"the scratch etcd did not start: see {log_path}")
                 yield kv
         finally:
-            await uninterrupted(asyncio.to_thread(shutil.rmtree, directory))
+            await uninterrupted(asyncio.to_thread(lambda: shutil.rmtree(directory)))
 
 
 def _prepare(directory: Path, log: BinaryIO) -> None:

@@ -96,7 +96,7 @@ class Parser(argparse.ArgumentParser):
         return super().parse_known_args(args, namespace)
 
     @override
-    def format_help(self) -> str:
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         text = (
             overview(self, self.groups, everything=False) if self.groups else command_help(self)
         )
