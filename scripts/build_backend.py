@@ -2,25 +2,32 @@
 
 It is a backend rather than a setuptools command, because setuptools turns a command's failure
 into a warning when it makes an editable install.
+
+An older Python must be able to parse this file, to reach the error that refuses it.
 """
 
 import shutil
 import sys
 from collections.abc import Callable
-from typing import ParamSpec
 
 if sys.platform == "win32":
     sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")
+
+if sys.version_info < (3, 15):  # pip checks `requires-python` only after the build
+    sys.exit(
+        f"Shoal needs Python 3.15, not {sys.version.split()[0]}. In the checkout, run:\n"
+        "  pipx install --python python3.15 .\n"
+        "Debian and Ubuntu may have no python3.15. There, `./scripts/install --venv`"
+        " fetches it, and installs the command as .venv/bin/shoal."
+    )
 
 from dashboard_bundle import ROOT, ensure_bundle
 from setuptools import build_meta
 from setuptools.build_meta import *  # noqa: F403  # the hooks that need no bundle
 
-P = ParamSpec("P")
 
-
-def _with_bundle(hook: Callable[P, str]) -> Callable[P, str]:
-    def build(*arguments: P.args, **keywords: P.kwargs) -> str:
+def _with_bundle(hook: Callable[..., str]) -> Callable[..., str]:
+    def build(*arguments: object, **keywords: object) -> str:
         ensure_bundle()
         # Otherwise setuptools would also pack earlier bundles, and modules that have moved.
         shutil.rmtree(ROOT / "build" / "lib", ignore_errors=True)

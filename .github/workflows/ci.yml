@@ -30,7 +30,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - run: python -m venv .venv && make check
+      - run: make check
 
   test:
     runs-on: ubuntu-24.04

@@ -9,9 +9,15 @@ from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.host.own_files import PACKAGE_CACHE, pack_wheel, source_digest
-from shoal.model.api.packages import ARCHITECTURES, WHEEL, HostPackages, package_name
+from shoal.model.api.packages import (
+    ARCHITECTURES,
+    FETCHES_PYTHON,
+    WHEEL,
+    HostPackages,
+    package_name,
+)
 from shoal.model.api.routes import shoal_routes
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 
 _CHUNK = 1 << 20
 _BINARY = "application/octet-stream"
@@ -31,6 +37,12 @@ class PackageHandlers:
     async def download(self, call: Call) -> web.StreamResponse:
         kind = call.parts["kind"]
         if kind == WHEEL:
+            if not call.flag(FETCHES_PYTHON):
+                raise FailedPrecondition(
+                    f"this command is too old to build the package of Shoal {__version__}:"
+                    " give --package, or run `pipx uninstall shoal`, and then `pipx install"
+                    " --python python3.15 .` in a checkout of that version"
+                )
             return web.Response(body=await asyncio.to_thread(pack_wheel), content_type=_BINARY)
         if kind not in ARCHITECTURES:
             raise InvalidArgument(f"{kind!r} is not {', '.join(ARCHITECTURES)} or {WHEEL}")

@@ -5,17 +5,25 @@ import asyncio
 import subprocess
 import sys
 
-from scripts.pinning import environments, etcd_package, libraries, programs, traefik_image
+from scripts.pinning import (
+    environments,
+    etcd_package,
+    interpreter,
+    libraries,
+    programs,
+    traefik_image,
+)
 from shoal.model.errors import ClusterError
 
 _COMMANDS = {
+    "python": "pin the newest conda-forge builds of the package's Python and OpenSSL",
     "libraries": "lock the newest Python libraries, or only the newest of each NAME",
     "programs": "pin the newest conda-forge builds of the programs that tests run",
     "environments": "pin the newest conda-forge servers for tests, or only each NAME",
     "traefik": "pin the newest official image of Traefik's minor version",
     "etcd": "pin the package's etcd to the build in Debian testing",
     "lock": "adapt the lock to pyproject.toml, and upgrade nothing else",
-    "audit": "look up the locked libraries in the OSV vulnerability database",
+    "audit": "fail if that Python is outdated, or OSV lists a vulnerability of a library",
 }
 
 
@@ -31,9 +39,12 @@ def main() -> None:
         parsers[name].add_argument("names", nargs="*", metavar="NAME")
     arguments = parser.parse_args()
     if arguments.command == "audit":
+        asyncio.run(interpreter.audit())
         libraries.audit()
     if arguments.command == "lock":
         libraries.write_lock()
+    if arguments.command in (None, "python"):
+        asyncio.run(interpreter.refresh())
     if arguments.command in (None, "libraries"):
         libraries.upgrade(arguments.names)
     if arguments.command in (None, "programs"):

@@ -47,7 +47,7 @@ def write_lock(*flags: str) -> None:
 def check_wheels(lock: Path) -> None:
     """Fail unless each library has a wheel for each supported architecture."""
     for architecture in ARCHITECTURES:
-        flags = [*target_flags(architecture, 15), f"--no-binary={WITHOUT_WHEEL}"]
+        flags = [*target_flags(architecture), f"--no-binary={WITHOUT_WHEEL}"]
         subprocess.check_output([*_COMPILE, lock, *flags])
 
 

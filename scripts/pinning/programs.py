@@ -59,7 +59,7 @@ async def refresh(file: Path = PINS, channel: str = CHANNEL) -> None:
     """Pin the newest version of each series, with its checksum for each platform."""
     programs = read_pins(file)
     for program in programs:
-        records = await _search(channel, f"{program.name} {program.series}", _PLATFORMS)
+        records = await search(channel, f"{program.name} {program.series}", _PLATFORMS)
         newest = records[-1].version
         program.version = str(newest)
         program.builds = {r.subdir: _build(r) for r in records if r.version == newest}
@@ -83,7 +83,7 @@ def install(program: Program, prefix: Path, channel: str = CHANNEL) -> None:
             f"install: no pinned checksum for {platform}; using the channel's", file=sys.stderr
         )
         spec = f"{program.name} =={program.version}"
-        build = _build(asyncio.run(_search(channel, spec, [platform]))[-1])
+        build = _build(asyncio.run(search(channel, spec, [platform]))[-1])
     target.parent.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(dir=target.parent) as scratch:
         archive = Path(scratch, build.file)
@@ -107,7 +107,7 @@ def download(url: str, sha256: str, target: Path) -> None:
         )
 
 
-async def _search(channel: str, spec: str, platforms: Sequence[str]) -> list[RepoDataRecord]:
+async def search(channel: str, spec: str, platforms: Sequence[str]) -> list[RepoDataRecord]:
     """Return the matching packages, the newest last."""
     try:
         found = await Gateway().query([channel], platforms, [spec], recursive=False)
@@ -115,7 +115,7 @@ async def _search(channel: str, spec: str, platforms: Sequence[str]) -> list[Rep
         raise Unavailable(f"cannot read the index of {channel}: {error}") from error
     records = [record for of_platform in found for record in of_platform]
     if not records:
-        raise NotFound(f"{channel} has no {spec} for {' or '.join(platforms)}: see {PINS}")
+        raise NotFound(f"{channel} has no {spec} for {' or '.join(platforms)}")
     return sorted(records, key=lambda record: (record.version, record.build_number))
 
 

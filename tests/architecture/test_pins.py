@@ -1,5 +1,6 @@
 """The pins agree with pyproject.toml, with each other, and with what the tests run on."""
 
+import ast
 import re
 import subprocess
 import sys
@@ -12,9 +13,12 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+from shoal.cli.distribution import interpreter
 from shoal.cli.distribution.lock import LOCK, LockError, parse_lock, required_names, select_pins
 from shoal.common.host.own_files import ROOT, own_metadata, source_digest
+from shoal.model.api.packages import ARCHITECTURES
 from shoal.model.ingress.traefik_source import OFFICIAL_IMAGE, OLDEST_VERSION
+from tests.e2e.manual.readme import SERVER_COMMANDS
 from tests.runner.extended import PARTS
 
 TEXT = (ROOT / LOCK).read_text()
@@ -76,6 +80,16 @@ def test_lock_is_part_of_the_source_digest(tmp_path):
     assert source_digest(tmp_path) != before
 
 
+def test_each_architecture_has_the_python_that_the_project_requires():
+    assert (ROOT / ".python-version").read_text() == f"{interpreter.PYTHON}\n"
+    assert SETTINGS["project"]["requires-python"] == f">={interpreter.PYTHON}"
+    pins = interpreter.read_pins(ROOT / interpreter.PINS)
+    for architecture in ARCHITECTURES:
+        parts = {pin.name: pin.version for pin in pins if pin.architecture == architecture}
+        assert parts.keys() == {"python", "openssl", "libexpat", "libmpdec"}
+        assert parts["python"].startswith(f"{interpreter.PYTHON}.")
+
+
 def test_traefik_image_is_exact_and_of_the_tested_minor_version():
     series = "{}.{}".format(*OLDEST_VERSION)
     assert re.fullmatch(rf"traefik:v{series}\.\d+@sha256:[0-9a-f]{{64}}", OFFICIAL_IMAGE)
@@ -101,6 +115,13 @@ def test_aiohttp_without_its_private_buffer_is_refused_at_import():
         "from aiohttp import web; del web.RequestHandler._message_tail\n"
         "import shoal.common.engine_http.client_connection"
     )
+
+
+def test_build_with_an_older_python_names_the_readmes_command():
+    ast.parse((ROOT / "scripts/build_backend.py").read_text(), feature_version=(3, 9))
+    errors = errors_of("import sys; sys.version_info = (3, 14); import scripts.build_backend")
+    assert SERVER_COMMANDS[0].partition("#")[0].strip() in errors
+    assert f"needs Python {interpreter.PYTHON}" in errors
 
 
 @pytest.mark.parametrize("module", ["shoal.cli.__main__", "scripts.build_backend"])

@@ -32,18 +32,20 @@ PASSWORD = "it's a $ecret; ä"
 FORWARDED_PORT = 2222
 """The port of a router that leads to the sshd behind it."""
 SUDO = Path(sys.prefix, "sudo")
+_PYTHON = Path(sys.base_prefix).resolve()
 needs_ssh_hosts = pytest.mark.skipif(
     not (Path("/usr/sbin/sshd").exists() and SUDO.exists()),
     reason="needs sshd and sudo: ./scripts/install --tests",
 )
 
-# The code is mounted at /run because other users may not reach the checkout.
+# The code and Python are mounted at /run because other users may not reach the checkout.
 _START = r"""
-set -e; own=$1; run=$2; name=$3; code=$4; libraries=$5; tools=$6
+set -e; own=$1; run=$2; name=$3; code=$4; libraries=$5; tools=$6; python=$7
 hostname "$name"; mount -t tmpfs -o mode=755 host "$own"; cd "$own"
-mkdir -p etc work usr/bin run/sshd run/shoal run/code run/libraries run/home
+mkdir -p etc work usr/bin run/sshd run/shoal run/code run/libraries run/python run/home
 mount --bind "$run" run/shoal
 mount --bind "$code" run/code; mount --bind "$libraries" run/libraries
+mount --bind "$python" run/python
 tcsh=$(find "$tools/" -type f -path "*/bin/tcsh")
 cp -a "$tools"/usr/bin/sudo "$tcsh" usr/bin; chmod 4755 usr/bin/sudo
 cp -a "$tools"/usr/libexec usr; cp ../shoal usr/bin
@@ -150,7 +152,8 @@ def _write_files(plan: SandboxPlan, directory: Path, path: str) -> None:
     hashed = ["openssl", "passwd", "-6", "-stdin"]
     (directory / "hash").write_bytes(subprocess.check_output(hashed, input=PASSWORD.encode()))
     (directory / "sshd_config").write_text(_SSHD_CONFIG.format(path=path))
-    python = f"PYTHONPATH=/run/code:/run/libraries exec {Path(sys.executable).resolve()}"
+    program = Path(sys.executable).resolve().relative_to(_PYTHON)
+    python = f"PYTHONPATH=/run/code:/run/libraries exec /run/python/{program}"
     write_program(directory / "shoal", f'{python} -m shoal.cli "$@"')
     home.mkdir()
     (home / "known_hosts").write_text(f"* {(directory / 'key.pub').read_text()}")
@@ -176,7 +179,7 @@ def _sshd(host: HostPlan, directory: Path) -> Iterator["subprocess.Popen[bytes]"
     command = [
         *("nsenter", f"--net=/run/netns/{host.netns}"),
         *("unshare", "--uts", "--mount", "--propagation=slave", "sh", "-c", _START, "sh"),
-        *(own, host.run, host.name, ROOT, sysconfig.get_path("purelib"), SUDO),
+        *(own, host.run, host.name, ROOT, sysconfig.get_path("purelib"), SUDO, _PYTHON),
     ]
     with (
         (directory / f"{host.name}.log").open("wb") as log,

@@ -12,13 +12,19 @@ from pathlib import Path
 import pytest
 
 from shoal import __version__
-from shoal.cli.install.packages import HOST_PACKAGES
 from tests.hosts.lan_registry import add_busyboxes, serving
 from tests.hosts.shop import EMULATED_HOST, PAGE, doctor_complaints, print_versions
 from tests.integration.images.small_registry import Registry
 from tests.machine.cross import NATIVE_PYTHON
 from tests.machine.emulated import Machine, running
-from tests.machine.image import SHORT_BOOT, TEST_PACKAGES, extended_root, image_of, release_root
+from tests.machine.image import (
+    DEPENDENCIES,
+    SHORT_BOOT,
+    TEST_PACKAGES,
+    extended_root,
+    image_of,
+    release_root,
+)
 from tests.machine.preparation import UNPACK_PACKAGE
 from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.systems.laptop import Laptop
@@ -28,7 +34,7 @@ from tests.systems.scratch_system import ScratchSystem, connect, scratch_system,
 pytestmark = EMULATED_HOST
 
 _DEPENDENCIES = f"""
-apt-get -qq install --no-install-recommends python3 {" ".join(HOST_PACKAGES)} {TEST_PACKAGES}
+apt-get -qq install --no-install-recommends {DEPENDENCIES} {TEST_PACKAGES}
 """
 _SERVER_IP, _PI_IP, _REGISTRY_PORT = "192.0.2.10", "192.0.2.20", 5000
 _REGISTRY = f"{_SERVER_IP}:{_REGISTRY_PORT}"

@@ -32,13 +32,6 @@ echo 'APT::Get::Assume-Yes "true"; Dpkg::Options { "--force-confold"; };' >yes
 """
 _VISIT = f"curl -fsS -m 10 --cacert /root/ca.crt --resolve {DOMAIN}:443:{_FLOATING_IP}"
 _LIVES = "docker inspect -f '{{.Name}} {{.State.Pid}}' $(docker ps -q) | sort"
-_UNCOMPILED = """
-cd /usr/lib/shoal/current/site-packages
-tag=$(python3 -c 'import sys; print(sys.implementation.cache_tag)')
-for file in $(find agent manager shoal -name '*.py'); do
-    name=${file##*/}; [ -e ${file%/*}/__pycache__/${name%.py}.$tag.pyc ] || echo $file
-done
-"""
 
 
 class Lan:
@@ -104,10 +97,6 @@ def test_containers_keep_running_while_apt_upgrades_the_system(lan) -> None:
     assert lan.node.run("cat /etc/debian_version").startswith("13.")
     assert lan.node.run(_LIVES) == before
     assert lan.visitor.run(f"{_VISIT} https://{DOMAIN}/") == PAGE
-
-
-def test_modules_are_compiled_for_the_new_python(lan) -> None:
-    assert lan.node.run(_UNCOMPILED) == ""
 
 
 def test_app_data_and_floating_ip_return_after_the_reboot(lan, capsys) -> None:

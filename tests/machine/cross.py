@@ -9,7 +9,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-TOOLS = "qemu-user,python3"
+TOOLS = "qemu-user,libc6,libgcc-s1"
 """The native packages of Debian 13 that this needs. Its emulator is linked statically."""
 
 # A 64-bit ELF file for machine 183, which is arm64. With F, it works in a chroot.
@@ -29,11 +29,10 @@ shift 2; exec "$@"
 """
 _LIBRARIES = f"{_MOUNT}/usr/lib/x86_64-linux-gnu"
 NATIVE_PYTHON = f"""
-python3() {{
-    {_LIBRARIES}/ld-linux-x86-64.so.2 --library-path {_LIBRARIES} {_MOUNT}/usr/bin/python3 "$@"
-}}
+loader="{_LIBRARIES}/ld-linux-x86-64.so.2 --library-path {_LIBRARIES}"
+python="$loader {_MOUNT}/python/bin/python"
 """
-"""Makes a script use the native Python, which compiles the same bytecode much faster."""
+"""Makes `UNPACK_PACKAGE` use the native Python, which compiles the same bytecode faster."""
 
 
 @contextlib.contextmanager

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from shoal.cli.distribution.interpreter import PYTHON, SYSTEM_LIBRARIES, add_interpreter
 from shoal.cli.install.packages import HOST_PACKAGES
 from tests.file_locks import building
 from tests.machine import cross
@@ -24,8 +25,8 @@ from tests.upgrade.versions import FIRST
 ROOT = Path(__file__).parents[2]
 CHECKOUT = "/opt/shoal"
 _KEPT = ROOT / "build" / "machine"
-RELEASES = {"bookworm": "3.11", "trixie": "3.13"}
-"""Debian 12 and 13, with their Pythons."""
+RELEASES = ("bookworm", "trixie")
+"""Debian 12 and 13."""
 TESTING = "testing"
 """Debian testing. It changes daily: delete `build/machine` to get the current one."""
 TEST_PACKAGES = "conntrack curl iptables"
@@ -33,10 +34,11 @@ TEST_LIBRARIES = "/opt/test-libraries"
 _LIBRARIES = "pytest pytest-asyncio pytest-timeout looptime blockbuster dnslib"
 _BASE = "systemd-sysv,iproute2,ca-certificates,openssh-server"
 _MACHINE = "systemd-sysv,iproute2,busybox-static,openssh-server,dbus,udev,kmod,apparmor"
-_DEPENDENCIES = f"python3 {' '.join(HOST_PACKAGES)}"
+DEPENDENCIES = " ".join(("python3", "zstd", *SYSTEM_LIBRARIES, *HOST_PACKAGES))
+"""What the package needs, and that of the last release."""
 # Debian's kernel for virtual machines finds an NVMe disk with ext4 without an initrd.
 _DOWNLOAD = f"""
-apt-get -qq install --download-only {_DEPENDENCIES} {TEST_PACKAGES}
+apt-get -qq install --download-only {DEPENDENCIES} {TEST_PACKAGES}
 cd /tmp
 newest=linux-image-cloud-$(dpkg --print-architecture)
 kernel=$(apt-cache depends $newest | grep -om1 'linux-image-[0-9].*')
@@ -186,6 +188,7 @@ def _able_to_run(architecture: str) -> AbstractContextManager[Sequence[str]]:
 def _cross_tools() -> Path:
     def make(place: Path) -> None:
         bootstrap(place / "log", place / "root", "trixie", cross.TOOLS, "--variant=extract")
+        add_interpreter(ROOT, NATIVE, place / "root/python")
 
     return _kept("cross-tools", make, cross.TOOLS) / "root"
 
@@ -195,7 +198,7 @@ def _make_first_version(directory: Path) -> None:
     checkout = _bootstrap(log, root, "bookworm", _BASE)
     run_logged(log, *GIT, "archive", "-o", archive, FIRST)
     run_logged(log, "tar", "-xf", archive, "-C", str(checkout))
-    dependencies = f"apt-get -qq install --no-install-recommends {' '.join(HOST_PACKAGES)}"
+    dependencies = f"apt-get -qq install --no-install-recommends {DEPENDENCIES}"
     _inside(log, root, f"{CHECKOUT}/scripts/install --sandbox; {dependencies}")
 
 
@@ -206,7 +209,7 @@ def _make_system(release: str, architecture: str, directory: Path) -> None:
     if release == TESTING or architecture != NATIVE:
         return
     pip = (sys.executable, "-m", "pip", "install", "--only-binary=:all:", "--no-compile")
-    target = (f"--python-version={RELEASES[release]}", f"--target={root}{TEST_LIBRARIES}")
+    target = (f"--python-version={PYTHON}", f"--target={root}{TEST_LIBRARIES}")
     run_logged(log, *pip, *target, *_LIBRARIES.split())
 
 

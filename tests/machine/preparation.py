@@ -11,6 +11,6 @@ own=$(dpkg-deb -I shoal_*.deb postinst | sed -n 's|^own=$home|/usr/lib/shoal|p')
 mkdir -p "$own"; cp -alT /usr/lib/shoal/environment "$own"
 cache={PACKAGE_CACHE}/$(dpkg-deb -f shoal_*.deb Shoal-Source)
 mkdir -p "$cache"; mv shoal_*.deb "$cache"
-python3 -m compileall -q "$own/site-packages"
+${{python:-$own/bin/python}} -m compileall -q "$own/lib" "$own/site-packages"
 """
 """Uploads, unpacks and compiles the package, without configuring it."""

@@ -25,7 +25,7 @@ apt-get clean; rm -r /var/lib/apt/lists/*
 build=$(dpkg-deb -I shoal_{NEXT}_*.deb postinst | sed -n 's|^own=$home/versions/||p')
 dpkg-deb -x shoal_{NEXT}_*.deb /ahead.all; mkdir /ahead
 mv /ahead.all/usr/lib/shoal/environment /ahead/$build; rm -r /ahead.all
-python3 -m compileall -q /ahead/$build/site-packages
+/ahead/$build/bin/python -m compileall -q /ahead/$build/lib /ahead/$build/site-packages
 """
 _UPGRADE = f"dpkg --force-unsafe-io -i shoal_{NEXT}_*.deb"
 

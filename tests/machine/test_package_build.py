@@ -21,9 +21,12 @@ from tests.systems.scratch_system import scratch_system
 
 pytestmark = [pytest.mark.root, pytest.mark.machine, pytest.mark.timeout(1800)]
 
-_MACHINE_CODES = "find {} -name '*.so' -o -name etcd -type f | xargs -n1 od -An -j18 -N1 -tu1"
+_MACHINE_CODES = """
+find {} -type f '(' -name '*.so*' -o -name etcd -o -name 'python3.*' ')' |
+    xargs -n1 od -An -j18 -N1 -tu1
+"""
 # Installing ca-certificates rewrites the bundle that the system got from this machine.
-_KEEP_CERTIFICATES = """
+KEEP_CERTIFICATES = """
 mkdir -p /usr/local/share/ca-certificates
 cp /etc/ssl/certs/ca-certificates.crt /usr/local/share/ca-certificates/machine.crt
 """
@@ -44,7 +47,7 @@ async def test_first_host_builds_the_packages_of_both_architectures(
         scratch_system(root, tmp_path / "pi", systemd=False) as pi,
         open_progress("", "plain") as progress,
     ):
-        first.run(_KEEP_CERTIFICATES)
+        first.run(KEEP_CERTIFICATES)
         laptop.add_system("first", first)
         laptop.add_system("pi", pi)
         async with open_hosts(["first", "pi"]) as hosts:

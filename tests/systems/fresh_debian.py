@@ -1,4 +1,4 @@
-"""A newly installed Debian with git, Python and a clone of this checkout, on this kernel.
+"""A newly installed Debian with git, its Python and a clone of this checkout, on this kernel.
 
 Only its files are its own. It shares processes, control groups and the network with this
 machine, so commands in it can download packages and run sandboxes.

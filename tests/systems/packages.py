@@ -14,6 +14,7 @@ from zipfile import ZipFile
 
 from shoal import __version__
 from shoal.cli.distribution.debian_package import build_package
+from shoal.cli.distribution.interpreter import PYTHON
 from shoal.model.nodes.platforms import architecture_of
 from shoal.model.releases import OLDEST_VERSION
 from shoal.model.spec.task import Platform
@@ -22,6 +23,14 @@ from tests.file_locks import building
 
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
 NATIVE = architecture_of(Platform(architecture=platform.machine()))
+UNCOMPILED = f"""
+cd /usr/lib/shoal/current
+for file in $(find lib/*/asyncio site-packages/{{agent,manager,shoal}} -name '*.py'); do
+    name=${{file##*/}} tag=cpython-{PYTHON.replace(".", "")}
+    [ -e ${{file%/*}}/__pycache__/${{name%.py}}.$tag.pyc ] || echo $file
+done
+"""
+"""Prints the modules that the package's installation has not compiled."""
 _KEPT = ROOT / "build" / "package"
 
 

@@ -111,7 +111,7 @@ class ScratchSystem(Shell):
             yield
 
     def download(self, script: str) -> None:
-        """Run a script on this machine's network. It must install and start nothing."""
+        """Run a script on this machine's network. Only systemd may start services for it."""
         done = self._shell(script, self.patience, is_online=True)
         assert done.returncode == 0, f"{script}\n{done.stdout}"
 

@@ -16,8 +16,9 @@ from shoal.cli.cluster.installation.package_files import read_package
 from shoal.common.host.own_files import pack_wheel, source_digest
 from shoal.model.api.dns import Provider
 from tests.e2e.cluster import ROOT, build_images
-from tests.systems.packages import deletion_command, native_package
+from tests.systems.packages import UNCOMPILED, deletion_command, native_package
 from tests.systems.scratch_system import ScratchSystem, connect, scratch_system
+from tests.systems.system_trust import check_trusts_the_systems_store
 
 pytestmark = [
     pytest.mark.slow,
@@ -26,7 +27,9 @@ pytestmark = [
     pytest.mark.timeout(600),
 ]
 
-_DNS_PROGRAM = "/usr/lib/shoal/current/bin/python -P -W ignore -m manager.ingress.dns.program"
+_PYTHON = "/usr/lib/shoal/current/bin/python"
+_TLS_CONTEXT = "shoal.common.outbound.http_client.public_tls_context"
+_DNS_PROGRAM = f"{_PYTHON} -P -W ignore -m manager.ingress.dns.program"
 _MAKE_BARE = """
 rm -rf /etc/shoal /etc/systemd/system/shoal.* /etc/dpkg/dpkg.cfg.d /usr/local/bin/*
 rm -f /usr/{bin,sbin}/{docker,dockerd,etcd}
@@ -118,6 +121,8 @@ def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> N
         system.run(f"{_MAKE_BARE}\ndpkg --no-triggers -i {package.name}")
         check_manuals(system)
         check_dns_providers(system)
+        check_trusts_the_systems_store(system, _PYTHON, _TLS_CONTEXT)
+        assert system.run(UNCOMPILED) == ""
         start_host(system)
         system.run("docker swarm init; docker load -i busybox-latest.tar")
         volume = "--mount source=kept,target=/kept"

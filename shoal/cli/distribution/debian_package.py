@@ -12,7 +12,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from shoal.cli.distribution.debian_programs import ETCD, PACKAGES, unpack_programs
-from shoal.cli.distribution.libraries import GLIBC, PYTHON_MINORS, install_wheel, wheel_metadata
+from shoal.cli.distribution.interpreter import SYSTEM_LIBRARIES, add_interpreter
+from shoal.cli.distribution.libraries import GLIBC, install_wheel, wheel_metadata
 from shoal.cli.distribution.manual_page import manual_page
 from shoal.cli.install.completion import completion_script
 from shoal.cli.install.layout import PACKAGE_COMMAND
@@ -27,10 +28,11 @@ from shoal.model.releases import OLDEST_VERSION, STATE_FORMAT, Release, ways_to_
 _ENVIRONMENT = PACKAGE_HOME / "environment"
 _DOCS = Path("/usr/share/doc/shoal")
 _DEPENDS = (
-    f"python3 (>= 3.{PYTHON_MINORS[0]})",
-    f"python3 (<< 3.{PYTHON_MINORS[-1] + 1})",
+    # COMPAT(peer 0.8): A failed upgrade returns to a build that runs these.
+    *("python3", "zstd"),
     f"libc6 (>= {GLIBC})",
     "libstdc++6",
+    *SYSTEM_LIBRARIES,
     # apt installs runc, but keeps Shoal without Docker's containerd.io, which provides it.
     *("runc | crun" if name == "runc" else name for name in HOST_PACKAGES),
     "tini-static | tini (<< 0.19.0-5)",  # that version has moved the program
@@ -85,7 +87,7 @@ def build_package(wheel: Path, architecture: str, compression: str) -> Path:
             "BUILD": f"{version}-{digest}",
             "ARCHITECTURE": architecture,
             "MAINTAINER": _maintainer(),
-            "DEPENDS": ", ".join(_DEPENDS),
+            "DEPENDS": ", ".join(dict.fromkeys(_DEPENDS)),
             "SOURCE": source_digest(_place(tree, _ENVIRONMENT / "site-packages")),
             "SIZE": sum(file.stat().st_size // 1024 + 1 for file in _files(tree)),
             "FORMAT": STATE_FORMAT,
@@ -121,15 +123,13 @@ def _git(*words: str) -> str:
 
 
 def _add_environment(tree: Path, wheel: Path, architecture: str) -> None:
-    """Add a virtual environment that keeps working when the system's Python changes."""
-    libraries = install_wheel(wheel, architecture, _place(tree, _ENVIRONMENT / "site-packages"))
+    """Add Python, Shoal and its libraries. Nothing in them depends on where they are."""
+    code, environment = tree / "site-packages", _place(tree, _ENVIRONMENT)
+    libraries = install_wheel(wheel, architecture, code)
     _place(tree, _DOCS / "libraries.txt").write_text(libraries)
-    settings = "home = /usr/bin\ninclude-system-site-packages = false\n"
-    _place(tree, _ENVIRONMENT / "pyvenv.cfg").write_text(settings)
-    for minor in PYTHON_MINORS:
-        link = _place(tree, _ENVIRONMENT / f"lib/python3.{minor}/site-packages")
-        link.symlink_to("../../site-packages")
-    _place(tree, _ENVIRONMENT / "bin/python").symlink_to("/usr/bin/python3")
+    parts = add_interpreter(code, architecture, environment)
+    _place(tree, _DOCS / "python.txt").write_text(parts)
+    code.rename(environment / code.name)
     _place(tree, _ENVIRONMENT / "etcd").symlink_to(PACKAGE_HOME / "etcd")
     _place(tree, PACKAGE_COMMAND).symlink_to("../lib/shoal/current/bin/shoal")
 

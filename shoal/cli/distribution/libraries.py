@@ -1,10 +1,9 @@
-"""One directory with Shoal's wheel and its locked libraries, for all supported Pythons.
+"""One directory with Shoal's wheel and its locked libraries, for the Python of the package.
 
-uv installs them, because pip evaluates environment markers for the Python that runs it, not for
-the target Python.
+uv installs them, because pip evaluates environment markers for the machine that runs it, not
+for the host.
 """
 
-import os
 import shutil
 import subprocess
 import sys
@@ -12,9 +11,9 @@ from email import message_from_string
 from email.message import Message
 from importlib.metadata import distributions
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from zipfile import ZipFile
 
+from shoal.cli.distribution.interpreter import PYTHON
 from shoal.cli.distribution.lock import (
     LOCK,
     LockError,
@@ -25,7 +24,6 @@ from shoal.cli.distribution.lock import (
 )
 from shoal.model.api.packages import ARCHITECTURES
 
-PYTHON_MINORS = (11, 12, 13, 14, 15)
 GLIBC = "2.34"
 
 
@@ -37,41 +35,28 @@ def wheel_metadata(wheel: Path) -> Message:
 
 
 def install_wheel(wheel: Path, architecture: str, target: Path) -> str:
-    """Install the wheel and its libraries, and return the list of these with their versions.
-
-    Compiled modules have their Python's version in their names, so all fit into one directory.
-    """
-    requirements = _locked_requirements(wheel)
-    # For equal file names the oldest Python's file wins: it works with the newer ones.
-    for minor in reversed(PYTHON_MINORS):
-        with TemporaryDirectory(dir=target.parent) as scratch:
-            command = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "-r", "-"]
-            command += ["--require-hashes", "--link-mode=copy", "--target", scratch]
-            command += target_flags(architecture, minor)
-            subprocess.run(command, input=requirements, text=True, check=True)
-            shutil.copytree(scratch, target, copy_function=os.replace, dirs_exist_ok=True)
+    """Install the wheel and its libraries, and return the list of these with their versions."""
+    command = [sys.executable, "-m", "uv", "pip", "install", "--quiet", "-r", "-"]
+    command += ["--require-hashes", "--link-mode=copy", "--target", str(target)]
+    command += target_flags(architecture)
+    subprocess.run(command, input=_locked_requirements(wheel), text=True, check=True)
     # their shebangs point to the builder's Python
     shutil.rmtree(target / "bin", ignore_errors=True)
     (target / ".lock").unlink(missing_ok=True)
     found = [
         f"{library.name}=={library.version}\n" for library in distributions(path=[str(target)])
     ]
-    if len({line.partition("==")[0] for line in found}) < len(found):
-        raise LockError(
-            f"{LOCK} has a library whose version depends on the Python: limit it to one"
-            " version in pyproject.toml"
-        )
     with ZipFile(wheel) as archive:
         archive.extractall(target)
     return "".join(sorted(map(str.lower, found)))
 
 
-def target_flags(architecture: str, minor: int) -> list[str]:
+def target_flags(architecture: str) -> list[str]:
     """Return the flags that make uv choose the wheels for a host."""
     platform = f"{ARCHITECTURES[architecture]}-manylinux_{GLIBC.replace('.', '_')}"
     return [
         *("--only-binary=:all:", "--system-certs", "--python", sys.executable),
-        *(f"--python-platform={platform}", f"--python-version=3.{minor}"),
+        *(f"--python-platform={platform}", f"--python-version={PYTHON}"),
     ]
 
 

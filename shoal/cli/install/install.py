@@ -167,6 +167,9 @@ def _runs_this_installation(config: HostConfig) -> bool:
         return False
     started = last_start_path(config).stat().st_mtime
     root = Path(shoal.__file__).parents[1]
+    environment = Path(sys.prefix, "pyvenv.cfg")  # written anew for another interpreter
+    if not is_packaged() and environment.exists() and environment.stat().st_mtime > started:
+        return False
     return is_packaged() or all(
         module.stat().st_mtime <= started
         for package in ("shoal", "agent", "manager", "proto")

@@ -8,6 +8,9 @@ ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
 """Debian's names of the supported architectures, with the kernel's."""
 WHEEL = "wheel"
 """Requests the wheel instead of an architecture's Debian package."""
+# COMPAT(peer 0.8): The command of 0.8 builds with the host's Python, which is too old.
+FETCHES_PYTHON = "fetchesPython"
+"""A flag of that request: the client builds the package with the Python that the wheel pins."""
 
 
 class HostPackages(FullJSON, frozen=True, kw_only=True):

@@ -89,6 +89,13 @@ async def test_host_serves_only_its_packages(cluster: Client) -> None:
         await cluster.send("GET", HOST_PACKAGE_DOWNLOAD.path(kind="passwd"))
 
 
+async def test_client_that_would_build_with_the_hosts_python_is_told_to_upgrade(
+    cluster,
+) -> None:
+    with pytest.raises(InvalidArgument, match=r"too old to build .* --python python3\.15"):
+        await cluster.send("GET", HOST_PACKAGE_DOWNLOAD.path(kind="wheel"))
+
+
 @pytest.mark.slow
 def test_installed_files_are_packed_into_the_same_wheel(tmp_path: Path) -> None:
     wheel = pack_wheel()

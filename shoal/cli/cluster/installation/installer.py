@@ -17,6 +17,7 @@ from shoal.cli.cluster.installation.host_facts import HostFacts
 from shoal.cli.cluster.installation.package_source import PackageSource, choose_source
 from shoal.cli.cluster.installation.remote_apt import RemoteApt
 from shoal.cli.cluster.progress import HostProgress
+from shoal.cli.distribution.interpreter import FETCHER, SYSTEM_LIBRARIES
 from shoal.common.error_text import printable
 from shoal.common.host.own_files import BUILD_WARNING, PACKAGE_CACHE
 from shoal.common.host.service.package_builds import CURRENT_BUILD, FAILED_UPGRADE, PREVIOUS
@@ -28,18 +29,27 @@ _SURVEY = r"""
 dpkg-query -W -f '${db:Status-Status} ${Shoal-Source}' shoal 2>/dev/null; echo
 ls "$1" 2>/dev/null; exit 0
 """
-_BUILD_TOOLS = ("python3-venv", "debian-archive-keyring", "ca-certificates")
+_BUILD_TOOLS = (
+    *("ca-certificates", "curl", "debian-archive-keyring", "unzip", "zstd", *SYSTEM_LIBRARIES),
+    # COMPAT(peer 0.8): The wheel of 0.8 pins no Python, and is built with the host's.
+    "python3-venv",
+)
 # $1: the cache's directory, $2: the wheel's name, then the flags. The wheel is standard input.
 # The work is done there because /tmp may be small, or mounted with noexec.
-_BUILD = """
+_BUILD = f"""
 set -e; umask 022; target=$1; work=$1/build; wheel=$work/$2; shift 2
 rm -rf "$work"; mkdir -p "$work/tmp"; trap 'rm -rf "$work"' EXIT; trap 'exit 1' HUP PIPE TERM
 cat >"$wheel"
 export TMPDIR="$work/tmp" UV_CACHE_DIR="$work/cache"
-/usr/bin/python3 -m venv "$work/venv"; python=$work/venv/bin/python
+unzip -q "$wheel" '{Path(FETCHER).parent}/*' -d "$work"; python=/usr/bin/python3
+if [ -e "$work/{FETCHER}" ]; then
+    sh "$work/{FETCHER}" "$(dpkg --print-architecture)" "$work/python"
+    python=$work/python/bin/python
+fi
+"$python" -m venv "$work/venv"; python=$work/venv/bin/python
 export PIP_NO_INPUT=1 PIP_NO_CACHE_DIR=1 PIP_COMPILE=no PIP_DISABLE_PIP_VERSION_CHECK=1
 if index=$("$python" -m pip config get global.index-url 2>/dev/null); then
-    export UV_DEFAULT_INDEX="${UV_DEFAULT_INDEX:-$index}"
+    export UV_DEFAULT_INDEX="${{UV_DEFAULT_INDEX:-$index}}"
 fi
 "$python" -m pip install -q --no-deps "$wheel"
 "$python" -I -m shoal.cli.distribution.install_locked package
@@ -305,8 +315,9 @@ class Installer:
                 builder.host.check(build, built)
             except FailedPrecondition as error:
                 raise FailedPrecondition(
-                    f"{error}\n  The package could not be built. Let this host reach PyPI and"
-                    " deb.debian.org, or run `make dist` on Debian and give --package."
+                    f"{error}\n  The package could not be built. Let this host reach PyPI,"
+                    " conda.anaconda.org and deb.debian.org, or run `make dist` on Debian and"
+                    " give --package."
                 ) from error
         for line in built.errors.splitlines():
             if line.startswith(BUILD_WARNING):

@@ -16,7 +16,7 @@ from shoal.cli.cluster.installation.package_files import (
 )
 from shoal.common.host.own_files import ROOT, is_checkout, pack_wheel, source_digest
 from shoal.common.linux.programs import run_program
-from shoal.model.api.packages import WHEEL, HostPackages
+from shoal.model.api.packages import FETCHES_PYTHON, WHEEL, HostPackages
 from shoal.model.api.routes.shoal_routes import HOST_PACKAGE_DOWNLOAD, HOST_PACKAGE_LIST
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.releases import OLDEST_VERSION
@@ -74,7 +74,8 @@ class PackageSource(Struct, kw_only=True):
     async def wheel(self) -> bytes:
         if self.cluster is None or self.is_own:
             return await asyncio.to_thread(pack_wheel)
-        return await self.cluster.send("GET", HOST_PACKAGE_DOWNLOAD.path(kind=WHEEL))
+        path = HOST_PACKAGE_DOWNLOAD.path(kind=WHEEL)
+        return await self.cluster.send("GET", path, query={FETCHES_PYTHON: "1"})
 
 
 async def choose_source(paths: Sequence[Path], cluster: Client | None) -> PackageSource:
