@@ -6,7 +6,8 @@ and may run at any time and again.
 """
 
 import contextlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import batched
 
 import structlog
 
@@ -243,9 +244,9 @@ class LinkReconciler:
             ),
         ]
         logged, self.failures = self.failures, {}
-        for start in range(0, len(changes), BATCH_SIZE):
+        for batch in batched(changes, BATCH_SIZE, strict=False):
             with self._recording_failure(""):
-                self._send(changes[start : start + BATCH_SIZE])
+                self._send(batch)
         if changes:
             links = self.links()
         if "" in self.failures:
@@ -350,7 +351,7 @@ class LinkReconciler:
             *(route_requests.new_route(index, *r) for r in sorted(wanted - routes)),
         ]
 
-    def _send(self, requests: list[Request]) -> None:
+    def _send(self, requests: Sequence[Request]) -> None:
         if requests:
             shown = [request.what for request in requests[:_MAX_LOGGED]]
             _log.debug("network changed", count=len(requests), changes=shown)

@@ -25,10 +25,13 @@ from shoal.model.git.jobs import (
     GitResult,
     ListBranches,
 )
+from shoal.path_errors import raise_path_errors
+lazy from shoal.cli.git_job.fetch import commit_times
 
 
 def main() -> None:
     """Run the job. The working directory is its scratch space."""
+    raise_path_errors()
     job = msgspec.json.decode(sys.stdin.buffer.readline(), type=GitJob)
     threading.Thread(target=_end_with_agent, daemon=True).start()
     send = partial(_send, os.dup(1))
@@ -48,8 +51,6 @@ async def run_job(job: GitJob, scratch: Path, send: Callable[[GitEvent], None]) 
         if isinstance(job.work, ListBranches):
             return await list_branches(job.remote, scratch, with_default=job.work.with_default)
         if isinstance(job.work, DateCommits):
-            from shoal.cli.git_job.fetch import commit_times
-
             return await commit_times(job.remote, job.work.commits, scratch)
         return await scan_host_keys(job.remote)
     except JobFailed as error:

@@ -3,9 +3,7 @@
 import argparse
 from collections.abc import Mapping, Sequence
 from itertools import pairwise
-from typing import Any, NoReturn
-
-from typing_extensions import override
+from typing import Any, NoReturn, override
 
 from shoal.cli.help.examples import commands_with, examples_of
 from shoal.cli.help.layout import Groups, command_help, connection_help, overview, summaries
@@ -33,8 +31,7 @@ class Parser(argparse.ArgumentParser):
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
-        # Python 3.14 would color the man page and the reference too. 3.14.0 even colors `prog`,
-        # by which examples, hidden names and removed flags are found.
+        # Colors would also get into the man page and the reference.
         self.color = False
         self._given: dict[str, object] = {}
 
@@ -103,7 +100,7 @@ class Parser(argparse.ArgumentParser):
             self._given = {}
 
     @override
-    def format_help(self) -> str:
+    def format_help(self, formatter: argparse.HelpFormatter | None = None) -> str:
         text = (
             overview(self, self.groups, everything=False) if self.groups else command_help(self)
         )
