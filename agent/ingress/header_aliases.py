@@ -61,7 +61,7 @@ def _common_aliases() -> Iterator[str]:
     for header in _INGRESS_HEADERS:
         first, *words = header.split("-")
         for separators in itertools.product("-_.", repeat=len(words)):
-            alias = first + "".join(map(str.__add__, separators, words))
+            alias = first + "".join(map(str.__add__, separators, words, strict=True))
             if alias != header:
                 yield alias
 
