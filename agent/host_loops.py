@@ -34,7 +34,7 @@ MEMBERSHIP = "membership"
 """The loop that a shutdown of the machine ends first."""
 
 
-def start_loops(parts: AgentParts, stack: AsyncExitStack) -> Mapping[str, "asyncio.Task[None]"]:
+def start_loops(parts: AgentParts, stack: AsyncExitStack) -> Mapping[str, asyncio.Task[None]]:
     """Start the host's loops; they are cancelled when the stack closes."""
     running = {
         loop.name: parts.background.create_task(parts.loops.run(loop), name=loop.name)

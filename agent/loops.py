@@ -95,7 +95,7 @@ class LoopRunner:
 class _Failures:
     """The failures in a row of one loop."""
 
-    def __init__(self, loop: Loop, problem: "_Problem") -> None:
+    def __init__(self, loop: Loop, problem: _Problem) -> None:
         steady = loop.period + _STEADY_SECONDS
         self.policy = RestartPolicy(backoff=loop.backoff, healthy_after=steady)
         self.loop = loop

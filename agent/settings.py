@@ -157,7 +157,7 @@ def _version(program: str) -> str:
         done = subprocess.run(
             [program, "--version"], capture_output=True, text=True, check=False, timeout=5
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ""
     first = done.stdout.partition("\n")[0].split()
     return first[2] if len(first) > 2 else ""

@@ -41,7 +41,7 @@ def _exit_now(seconds: float) -> None:
         os._exit(1)
 
 
-def _described(task: "asyncio.Task[object]") -> str:
+def _described(task: asyncio.Task[object]) -> str:
     """Most tasks have only a number for a name."""
     return f"{task.get_name()} {getattr(task.get_coro(), '__qualname__', '')}"
 
@@ -85,7 +85,7 @@ async def stop_containers(
     engine: Engine,
     replication: HostReplication,
     supervisor: SupervisorClient | None,
-    membership: "asyncio.Task[None]",
+    membership: asyncio.Task[None],
     limit: float,
 ) -> None:
     """Close the session; stop containers within `limit` seconds, then volumes."""

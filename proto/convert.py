@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cache
 from operator import attrgetter
-from typing import Any, TypeVar, Union, get_args, get_origin
+from typing import Any, Union, get_args, get_origin
 
 import msgspec
 from google.protobuf.message import Message
@@ -19,18 +19,15 @@ from google.protobuf.timestamp_pb2 import Timestamp
 
 from proto import types_pb2
 
-T = TypeVar("T", bound=msgspec.Struct)
-M = TypeVar("M", bound=Message)
 
-
-def to_message(value: msgspec.Struct, message: M) -> M:
+def to_message[M: Message](value: msgspec.Struct, message: M) -> M:
     """Fill an empty message from a struct; returns the message."""
     for write in _writers(type(value)):
         write(value, message)
     return message
 
 
-def from_message(message: Message, model: type[T]) -> T:
+def from_message[T: msgspec.Struct](message: Message, model: type[T]) -> T:
     """Convert a message to a struct. Unset fields take the struct's defaults."""
     found: dict[str, Any] = {}
     for name, read in _readers(model):

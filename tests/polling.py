@@ -14,16 +14,14 @@ import itertools
 import linecache
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
-T = TypeVar("T")
 Errors = type[Exception] | tuple[type[Exception], ...]
 
 NO_QUORUM = "It's possible that too few managers are online"
 _MOST_TURNS = 1000
 
 
-def eventually(
+def eventually[T](
     look: Callable[[], T],
     want: Callable[[T], object] = bool,
     seconds: float = 60,
@@ -57,7 +55,7 @@ def eventually(
         time.sleep(min(max(pause, waited / 8), 4 * pause))
 
 
-async def until(
+async def until[T](
     look: Callable[[], Awaitable[T] | T],
     want: Callable[[T], object] = bool,
     seconds: float | None = 30,

@@ -19,7 +19,7 @@ _DETAIL_PARAMETERS = ("path", "port", "repo", "tag", "signal")
 class _HostConfig(msgspec.Struct, frozen=True, rename="pascal"):
     privileged: bool = False
     binds: tuple[str, ...] = ()
-    mounts: tuple["_Mount", ...] = ()
+    mounts: tuple[_Mount, ...] = ()
 
 
 class _Mount(msgspec.Struct, frozen=True, rename="pascal"):

@@ -104,5 +104,5 @@ def _entries(file: BinaryIO, old: _OldPart, since: datetime) -> Iterator[Entry]:
 def _decoded(line: bytes) -> Iterator[Entry]:
     try:
         yield msgspec.json.decode(line, type=Entry)
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return  # half a line

@@ -113,7 +113,7 @@ class SocketPeers:
                 async with asyncio.timeout(_USER_SECONDS):
                     user = await _user_lookups.ask(uid, lambda: pwd.getpwuid(uid))
                 self._users[uid] = user.pw_name
-            except (KeyError, TimeoutError):
+            except KeyError, TimeoutError:
                 return f"uid {uid}"
         return self._users[uid]
 

@@ -314,7 +314,7 @@ class VolumeBackup:
 
     async def _output(
         self, script: Script, container: Container, silent_seconds: float | None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         try:
             async with (
                 self._naming_oom_kills(container),
@@ -342,7 +342,7 @@ class VolumeBackup:
     async def _oom_kills(self, container: Container) -> int:
         try:
             return (await self._engine.runtime.stats(container.id)).oom_kills
-        except (Conflict, NotFound):  # it has exited, which has its own problem
+        except Conflict, NotFound:  # it has exited, which has its own problem
             return 0
 
     def _in_use(self, users: Sequence[VolumeUser]) -> list[DataDirectory]:

@@ -58,7 +58,7 @@ async def _resume(engine: Engine, container: str) -> None:
             with suppress(Conflict, NotFound):  # it was stopped, resumed or removed
                 await engine.lifecycle.unpause(engine.find(container))
             break
-        except (ClusterError, OSError):
+        except ClusterError, OSError:
             if not attempts_left:
                 raise
             await asyncio.sleep(_RETRY_SECONDS)

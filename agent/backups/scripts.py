@@ -99,7 +99,7 @@ class Script:
         self.warnings: tuple[str, ...] = ()
         self.doubts: tuple[str, ...] = ()
 
-    async def read(self, silent_seconds: float | None) -> AsyncGenerator[bytes, None]:
+    async def read(self, silent_seconds: float | None) -> AsyncGenerator[bytes]:
         """Yield the output. It ends without an error only if the script has succeeded.
 
         `silent_seconds` is the user's limit for a pause in the output.

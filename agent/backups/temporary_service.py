@@ -197,7 +197,7 @@ class TemporaryService:
         title, text = f"the search for {program}", f"command -v {program} >/dev/null"
         try:
             await Script(self._engine.execs, container, title, text, {}).run()
-        except (FailedPrecondition, Conflict, NotFound):
+        except FailedPrecondition, Conflict, NotFound:
             return container.state.running
         return False
 

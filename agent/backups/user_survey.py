@@ -82,7 +82,7 @@ class UserSurvey:
     async def _pids(self, container: Container) -> Iterable[int]:
         try:
             return await self._engine.runtime.pids(container.id)
-        except (Conflict, NotFound):  # it has just exited
+        except Conflict, NotFound:  # it has just exited
             return ()
 
 

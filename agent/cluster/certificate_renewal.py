@@ -37,7 +37,7 @@ class CertificateClient:
         """Return a new certificate for this node's current identity."""
         try:
             return await self._renew_valid(csr_pem)
-        except (Unavailable, Unauthenticated):
+        except Unavailable, Unauthenticated:
             if is_valid_at(self._current.get(), self._clock.now()):
                 raise
         await self._renew_invalid()

@@ -73,7 +73,7 @@ class HostReplication:
         await self._is_needed.wait()
         await (self._copies or await self._load()).run()
 
-    async def _load(self) -> "NodeCopies":
+    async def _load(self) -> NodeCopies:
         await import_in_thread("agent.replication.environment", "agent.replication.node_copies")
         from agent.replication.environment import real_environment
         from agent.replication.node_copies import NodeCopies
@@ -107,7 +107,7 @@ class HostReplication:
     def histories(self) -> tuple[CopyHistory, ...]:
         return () if self._copies is None else self._copies.histories()
 
-    def peer(self, caller: NodeID, uid: str) -> "Peer":
+    def peer(self, caller: NodeID, uid: str) -> Peer:
         """Return what answers the calls of the node `caller` about a volume."""
         if self._copies is None:
             raise Unavailable("the other copy's node does not know the volume yet")

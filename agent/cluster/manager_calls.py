@@ -1,7 +1,6 @@
 """Calls from this node to the managers: tries each in turn until one responds."""
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 import grpc.aio
 
@@ -12,11 +11,8 @@ from shoal.model.errors import Unavailable
 CALL_SECONDS = 10.0
 """The timeout for a call to one manager."""
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
 
-
-async def ask_in_turn(
+async def ask_in_turn[Request, Response](
     current: CurrentIdentity,
     managers: Sequence[str],
     method: Callable[[grpc.aio.Channel], UnaryMethod[Request, Response]],

@@ -74,7 +74,7 @@ class ManagerContacts:
         """Return the peers' names, and the endpoints of those that have no path."""
         try:
             mesh = await self._membership.mesh.status()
-        except (NotFound, FailedPrecondition):  # there is none, or `docker info` has its error
+        except NotFound, FailedPrecondition:  # there is none, or `docker info` has its error
             return {}
         tried = {path.peer: path.tried for path in mesh.paths if path.kind == "none"}
         return {
@@ -110,7 +110,7 @@ class ManagerContacts:
             async with asyncio.timeout(_CONNECT_SECONDS if own is None else _ANSWER_SECONDS):
                 client = Client(found.name, connect, caller_headers)
                 status, body = await client.fetch(request, _ANSWER_BYTES)
-        except (OSError, Unavailable):  # TimeoutError is an OSError
+        except OSError, Unavailable:  # TimeoutError is an OSError
             return replace(found, tried=(host_and_port(host, port),))
         if status != _OK:
             return replace(found, responds=True, error=parse_error(status, body).message)

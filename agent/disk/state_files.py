@@ -20,7 +20,6 @@ import os
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -36,7 +35,6 @@ _log = structlog.get_logger(__name__)
 _REFUSALS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 _RETRY_SECONDS = 1.0
 
-T = TypeVar("T")
 Write = Callable[[Path, bytes], None]
 
 
@@ -72,7 +70,7 @@ class StateFiles:
         pending = self._pending.get(file)
         return file.read_bytes() if pending is None else pending
 
-    def read_checked(self, file: Path, parse: Callable[[bytes], T]) -> T:
+    def read_checked[T](self, file: Path, parse: Callable[[bytes], T]) -> T:
         """Parse a record's latest content; raises as `checked_reads.read_checked` does."""
         pending = self._pending.get(file)
         if pending is None:
@@ -203,7 +201,7 @@ def _read_pending(directory: Path) -> Mapping[Path, bytes]:
             continue
         try:
             pending = msgspec.json.decode(path.read_bytes(), type=_PendingRecord)
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             continue
         if Path(pending.file).parent.is_dir():
             pending_records[Path(pending.file)] = pending.content

@@ -218,7 +218,7 @@ class Container:
         self.fail_attach_waiters(ConnectionResetError("the container was removed"))
 
     @contextmanager
-    def attach_waiter(self) -> Iterator["asyncio.Future[Attachment]"]:
+    def attach_waiter(self) -> Iterator[asyncio.Future[Attachment]]:
         """Yield a future for the stdio of a container that is about to start."""
         future: asyncio.Future[Attachment] = asyncio.get_running_loop().create_future()
         self._attach_waiters.append(future)
@@ -229,7 +229,7 @@ class Container:
                 self._attach_waiters.remove(future)
             future.cancel()
 
-    def take_attach_waiters(self) -> list["asyncio.Future[Attachment]"]:
+    def take_attach_waiters(self) -> list[asyncio.Future[Attachment]]:
         """Remove and return the futures of clients that attached before the start."""
         waiting, self._attach_waiters = self._attach_waiters, []
         return [future for future in waiting if not future.done()]

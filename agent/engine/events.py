@@ -57,7 +57,7 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
 class Subscription:
     """An event subscription. Iteration ends if the subscriber falls too far behind."""
 
-    def __init__(self, bus: "EventBus") -> None:
+    def __init__(self, bus: EventBus) -> None:
         self._bus = bus
         self._queue: asyncio.Queue[Event] = asyncio.Queue(_BACKLOG)
 
@@ -74,7 +74,7 @@ class Subscription:
             while True:
                 yield await self._queue.get()
 
-    def __enter__(self) -> "Subscription":
+    def __enter__(self) -> Subscription:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -76,7 +76,7 @@ def _dead_mounts(pid: int, sockets: Sequence[Path]) -> list[RenewSocket]:
     """Return a request for each of a process's mounts of a deleted predecessor of a socket."""
     try:
         table = os.fsdecode(Path(f"/proc/{pid}/mountinfo").read_bytes())
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     except OSError as error:
         if error.errno == errno.EINVAL:  # the process has exited, and is not reaped yet

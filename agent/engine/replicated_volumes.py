@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from contextlib import asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 from agent.disk.room_guard import room_guard
 from agent.disk.tree_removal import remove_tree_if_possible
@@ -27,9 +27,6 @@ from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.stored_causes import Why
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _CONVERTING = "it is being converted"
 _BRIEF_SECONDS = 30.0
@@ -210,7 +207,7 @@ class ReplicatedVolumes:
         finally:
             self._staging_names.remove(name)
 
-    async def in_file_system(
+    async def in_file_system[**P, T](
         self,
         name: str,
         work: Callable[Concatenate[Path, P], T],
@@ -268,5 +265,7 @@ def _real_path(mount: Path) -> Path:
     return mount.parent.resolve() / mount.name
 
 
-async def _in_thread(work: Callable[P, T], *arguments: P.args, **options: P.kwargs) -> T:
+async def _in_thread[**P, T](
+    work: Callable[P, T], *arguments: P.args, **options: P.kwargs
+) -> T:
     return await uninterrupted(asyncio.to_thread(work, *arguments, **options))

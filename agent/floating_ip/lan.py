@@ -59,7 +59,7 @@ def interface_indexes(*addresses: str) -> dict[str, int]:
     names = {ip: label.partition(":")[0] for label, ip in labelled_addresses()}
     try:
         return {names[ip]: socket.if_nametoindex(names[ip]) for ip in addresses}
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return {}
 
 

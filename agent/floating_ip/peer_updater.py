@@ -270,5 +270,5 @@ async def _responds(traefik: int) -> bool:
             session.get(VERSION_PATH),
         ):
             return True
-    except (OSError, aiohttp.ClientError):  # also a timeout
+    except OSError, aiohttp.ClientError:  # also a timeout
         return False

@@ -59,7 +59,7 @@ def watches_priority(keepalived: int) -> bool:
     root = Path(f"/proc/{keepalived}/root")
     try:
         descriptors = matching(root, f"proc/{int((root / _VRRP_PID).read_text())}/fdinfo/*")
-    except (OSError, ValueError):  # it is starting, or has ended
+    except OSError, ValueError:  # it is starting, or has ended
         return False
     for descriptor in descriptors:
         with contextlib.suppress(OSError):  # closed meanwhile

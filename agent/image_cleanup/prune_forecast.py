@@ -33,7 +33,7 @@ async def kept_by_prune(store: ImageStore, removal: ImageRemoval, seconds: float
             last = set(await cluster.last_copies(digests)) if cluster and digests else set()
             kept |= await removal.of_cron_jobs()
         is_certain = True
-    except (ClusterError, TimeoutError):
+    except ClusterError, TimeoutError:
         last, is_certain = digests, False
         kept |= {image.id for image in unused if image.repo_digests}
     kept |= {image.id for image in unused if not last.isdisjoint(image.unpublished_manifests)}

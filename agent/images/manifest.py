@@ -7,7 +7,7 @@ rejected with an explanation.
 import hashlib
 import math
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -17,7 +17,6 @@ from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
 from shoal.model.formats.image_reference import check_digest
 from shoal.model.formats.json_names import fold_keys
 
-T = TypeVar("T")
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
 DOCKER_LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 DOCKER_CONFIG = "application/vnd.docker.container.image.v1+json"
@@ -74,7 +73,7 @@ class _ManifestOrIndex(msgspec.Struct, frozen=True, kw_only=True, rename="camel"
     manifests: Any = None
 
 
-def _decode(content: bytes, kind: type[T]) -> T:
+def _decode[T](content: bytes, kind: type[T]) -> T:
     """Decode a document like Go does: field names in any case, and null means missing."""
     return msgspec.convert(fold_keys(msgspec.json.decode(content), kind), kind)
 

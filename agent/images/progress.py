@@ -2,16 +2,15 @@
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import TypeVar, override
+from typing import override
 
 from agent.images.image import Progress
 from shoal.model.errors import ClusterError
 
-T = TypeVar("T")
 EXTRACTING = "Extracting"
 
 
-async def run_with_progress(
+async def run_with_progress[T](
     work: Callable[[Callable[[Progress], None]], Coroutine[None, None, T]],
     report: Callable[[Progress], Coroutine[None, None, None]],
 ) -> T:

@@ -130,7 +130,7 @@ class Pusher:
         return Pushed(tag=reference.tag or "", digest=digest, size=len(content))
 
     async def _push(
-        self, repository: Repository, work: Path, image: Image, upload: "_Upload"
+        self, repository: Repository, work: Path, image: Image, upload: _Upload
     ) -> bytes:
         """Push an image's blobs and return the manifest for the registry."""
         manifest, _ = self._store.manifest_and_config(image.id)

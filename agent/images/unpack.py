@@ -388,7 +388,7 @@ def _unpack_confined(target: str, blob: int, caller: int, limits: dict[str, Any]
         outcome = _outcome_of(error)
     except (ValueError, OverflowError) as error:
         outcome = {"refused": f"a member has an impossible attribute: {error}"}
-    except (MemoryError, RecursionError):
+    except MemoryError, RecursionError:
         outcome = {"refused": "its headers need more memory than any valid archive does"}
     with open(caller, "wb", closefd=False) as answer:
         answer.write(json.dumps(outcome).encode())

@@ -60,7 +60,7 @@ class HangWatch:
         return None
 
     async def _wait(
-        self, pid: int, asking: "asyncio.Task[int]", may_kill: Callable[[], bool]
+        self, pid: int, asking: asyncio.Task[int], may_kill: Callable[[], bool]
     ) -> None:
         if (await asyncio.wait([asking], timeout=_TICK_SECONDS))[0]:
             return

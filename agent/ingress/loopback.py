@@ -39,7 +39,7 @@ class TraefikClient:
         try:
             async with self._session.get(probe) as response:
                 return response.status == HTTPStatus.IM_A_TEAPOT  # sent by `noop@internal`
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return False
 
     async def status_of(self, path: str) -> int | None:

@@ -148,7 +148,7 @@ def _own_address(network: GatewayNetwork) -> str:
 async def _probe_from(pid: int, targets: Mapping[Check, Target]) -> dict[Check, Answer]:
     try:
         namespace = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
-    except (FileNotFoundError, ProcessLookupError):  # Traefik has exited
+    except FileNotFoundError, ProcessLookupError:  # Traefik has exited
         return dict.fromkeys(targets, Answer.NONE)
     try:
         return await _probe(targets, namespace)

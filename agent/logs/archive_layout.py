@@ -40,7 +40,7 @@ class ArchivedLog(msgspec.Struct, frozen=True, gc=False):
             return msgspec.json.decode(
                 (self.path(archive) / OWNER).read_bytes(), type=TaskOwner
             )
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return TaskOwner()
 
 

@@ -117,7 +117,7 @@ class OpenLog:
         """Return the streams whose first line has lost its beginning by rotation."""
         try:
             inode, streams = read_checked(self._directory / CUT, _parse_cut)
-        except (FileNotFoundError, DamagedFile):  # then a partial first line is shown
+        except FileNotFoundError, DamagedFile:  # then a partial first line is shown
             return set()
         oldest = self._files[0].file.inode if self._files else 0
         return streams if inode == oldest else set()

@@ -11,7 +11,7 @@ from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from agent.logs.files import OpenLog
 from agent.logs.lines import LineAssembler, LogLine
@@ -24,8 +24,7 @@ _BLOCK = 128 * 1024  # about 1 ms of work, the longest delay for the event loop
 _BATCH_SECONDS = 0.1  # how long a follower of a busy log collects lines
 _BATCH_BYTES = 16 * 1024  # or until about this size, which fits a UDP log server's buffer
 
-T = TypeVar("T")
-Convert = Callable[[list[LogLine]], T]
+type Convert[T] = Callable[[list[LogLine]], T]
 """Converts a batch of lines for the reader; runs in the thread."""
 
 
@@ -49,16 +48,16 @@ class LogReader:
 
     async def lines(
         self, directory: Path, query: LogQuery, ended: asyncio.Event
-    ) -> AsyncGenerator[LogLine, None]:
+    ) -> AsyncGenerator[LogLine]:
         """Yield the lines one by one; see `read`."""
         async with contextlib.aclosing(self.read(directory, query, ended, list)) as blocks:
             async for block in blocks:
                 for line in block:
                     yield line
 
-    async def read(
+    async def read[T](
         self, directory: Path, query: LogQuery, ended: asyncio.Event, convert: Convert[T]
-    ) -> AsyncGenerator[T, None]:
+    ) -> AsyncGenerator[T]:
         """Yield the lines in order, oldest first, in blocks converted by `convert`.
 
         Close the generator after use. `ended` is set when the container has exited: a follower
@@ -91,7 +90,7 @@ class LogReader:
                 yield last_lines
 
 
-class _LogCursor(Generic[T]):
+class _LogCursor[T]:
     """One reader's position in a log. Its methods block, and are called in the thread."""
 
     def __init__(self, directory: Path, query: LogQuery, convert: Convert[T]) -> None:

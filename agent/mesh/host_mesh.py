@@ -100,7 +100,7 @@ class Mesh:
         return self._report
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator["Mesh"]:
+    async def running(self) -> AsyncIterator[Mesh]:
         """Set up the mesh from disk, and keep it until the block ends."""
         async with self._group:
             try:

@@ -36,7 +36,7 @@ class MeshFiles:
         """Return the private key; None if its file is missing or damaged."""
         try:
             return read_checked(self.key_path, _parse_key)
-        except (FileNotFoundError, DamagedFile):
+        except FileNotFoundError, DamagedFile:
             return None
 
     def load_or_create_key(self) -> str:

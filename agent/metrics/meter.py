@@ -77,7 +77,7 @@ class Meter:
         record, health = container.record, container.health
         try:
             stats = await self._engine.runtime.stats(container.id)
-        except (Conflict, NotFound):
+        except Conflict, NotFound:
             return None
         received, sent = traffic.get(record.state.pid, (0, 0))
         return ContainerReading(

@@ -99,7 +99,7 @@ class TrafficMeter:
         for container in tasks:
             try:
                 stats = await self._stats(container.id)
-            except (Conflict, NotFound):  # it has exited meanwhile
+            except Conflict, NotFound:  # it has exited meanwhile
                 continue
             record = container.record
             age = self._clock.now() - (record.state.started_at or record.created_at)

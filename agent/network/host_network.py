@@ -17,7 +17,6 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from ipaddress import IPv4Network
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 import structlog
 
@@ -49,8 +48,6 @@ _log = structlog.get_logger(__name__)
 _COMPARE_SECONDS = 30.0
 _DEBOUNCE_SECONDS = 0.2
 _ADOPTION_SECONDS = 5.0
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class HostNetwork:
@@ -391,7 +388,9 @@ class HostNetwork:
             raise FailedPrecondition("the host's network is not started")
         return self._reconciler
 
-    async def _call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def _call[**P, T](
+        self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
         loop = asyncio.get_running_loop()
         work = functools.partial(function, *args, **kwargs)
         try:

@@ -509,7 +509,7 @@ class NetworkReconciler:
         with self._own_link_changes():
             try:
                 add()
-            except (OSError, FailedPrecondition):
+            except OSError, FailedPrecondition:
                 self._apply()  # a bridge may have been deleted, or an obstacle removed
                 add()
 

@@ -10,7 +10,6 @@ import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from pathlib import Path, PurePosixPath
-from typing import TypeVar
 
 import aiohttp
 import msgspec
@@ -55,10 +54,6 @@ class Answer(msgspec.Struct, frozen=True, rename="pascal"):
     err: str = ""
 
 
-A = TypeVar("A", bound=Answer)
-T = TypeVar("T")
-
-
 class TlsFiles(msgspec.Struct, frozen=True, rename="pascal"):
     """`TLSConfig` of a plugin's `.json` file."""
 
@@ -98,7 +93,7 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
     def host_path(self, path: str) -> str:
         return str(Path(*self.locate(path))) if path else ""
 
-    async def call(
+    async def call[A: Answer](
         self, method: str, request: object, model: type[A], seconds: float = SHORT_SECONDS
     ) -> A:
         """Call a method once; raises `Unreachable`, `Unanswered` or `Refused`."""
@@ -152,7 +147,7 @@ class Plugin(msgspec.Struct, frozen=True, kw_only=True):
         return aiohttp.UnixConnector(f"/proc/self/fd/{held}")
 
 
-async def with_retries(
+async def with_retries[T](
     attempt: Callable[[], Awaitable[T]], retried: type[ClusterError] = Unavailable
 ) -> T:
     """Retry after 1, 2, 4 and 8 seconds, for at most 30 s, as Docker does."""
@@ -175,7 +170,7 @@ def one_line(text: str) -> str:
     return " ".join(shown.split())
 
 
-def _parse(what: str, status: int, content: bytes, model: type[A]) -> A:
+def _parse[A: Answer](what: str, status: int, content: bytes, model: type[A]) -> A:
     try:
         answer = body.decode(content, model)
     except InvalidArgument as error:

@@ -62,7 +62,7 @@ class MountChildren(TaskOwner):
         """Whether a path exists; `OSError` if the mount fails, `Unavailable` if it hangs."""
         try:
             await self._run_on(path, "stat", "--dereference")
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return False
         return True
 

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import UTC
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -33,7 +32,6 @@ from shoal.model.nodes.plugins import is_plugin_name, is_volume_plugin, short_na
 
 _log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
 Json = dict[str, object]
 _MAX_NAME_LENGTH = 1024
 
@@ -319,7 +317,7 @@ class PluginVolumes:
             created_at=created.astimezone(UTC) if created and is_known else self._clock.now(),
         )
 
-    async def _ask_briefly(
+    async def _ask_briefly[T](
         self, plugin: str, question: Callable[[VolumeDriver], Awaitable[T]]
     ) -> T:
         try:

@@ -51,7 +51,7 @@ class Jobs:
     def ending(self) -> list[Job]:
         return list(self._cancelled)
 
-    def start(self, job: Job, work: Work | None = None) -> "asyncio.Task[Exception | None]":
+    def start(self, job: Job, work: Work | None = None) -> asyncio.Task[Exception | None]:
         """Start a job; the task returns its error."""
         run = work or _WORK[job]
         outcome = outcome_of(lambda: run(self._copy))

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -29,8 +29,6 @@ from shoal.model.api.routes.route import Route
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.ids import NodeID
 
-T = TypeVar("T")
-
 _CONNECT_SECONDS = 10.0
 
 
@@ -43,7 +41,7 @@ class AgentPeers:
         self._host = host
         self._identity = identity
 
-    def to(self, node: NodeID, address: str) -> "AgentPeer":
+    def to(self, node: NodeID, address: str) -> AgentPeer:
         host = self._host()
         return AgentPeer(node, host.direct(address), host.agent_port, self._identity())
 
@@ -90,7 +88,7 @@ class AgentPeer:
         except InvalidArgument as error:  # HTTP has one status for both
             raise FailedPrecondition(str(error)) from error
 
-    def _decode(self, answer: Any, kind: type[T]) -> T:
+    def _decode[T](self, answer: Any, kind: type[T]) -> T:
         try:
             return msgspec.convert(answer, kind)
         except msgspec.ValidationError as error:

@@ -126,7 +126,7 @@ def _repair(file: Path, content: bytes) -> None:
     """Overwrite a file, or replace it if the disk cannot read it."""
     try:
         read_checked(file, bytes)
-    except (FileNotFoundError, DamagedFile):
+    except FileNotFoundError, DamagedFile:
         delete_damaged(file)
     _overwrite(file, content)
 

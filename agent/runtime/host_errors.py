@@ -2,20 +2,17 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 import structlog
 
 from agent.loops import HOST_ERRORS
 from shoal.common.aio.backoff import Backoff
 
-T = TypeVar("T")
-
 _BACKOFF = Backoff(first=0.05, cap=5.0)
 _log = structlog.get_logger(__name__)
 
 
-async def despite_host_errors(what: str, step: Callable[[], Awaitable[T]]) -> T:
+async def despite_host_errors[T](what: str, step: Callable[[], Awaitable[T]]) -> T:
     """Repeat an idempotent step until the host lets it succeed."""
     delays = _BACKOFF.without_jitter()
     logged = ""

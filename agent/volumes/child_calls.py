@@ -16,14 +16,12 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar, cast
+from typing import cast
 
 from agent.volumes.progress import Progress
 from shoal.common.aio.child_processes import child_process
 from shoal.common.linux import libc
 from shoal.model.errors import ClusterError, Internal, Unavailable
-
-T = TypeVar("T")
 
 _PROGRAM = (sys.executable, "-P", "-m", "agent.volumes.child_calls")
 _KILL_SECONDS = 1.0
@@ -38,11 +36,11 @@ class ChildCalls:
     def __init__(self) -> None:
         self._stuck: dict[str, Process] = {}
 
-    async def run(self, volume: str, work: Callable[[], T]) -> T:
+    async def run[T](self, volume: str, work: Callable[[], T]) -> T:
         """Return the result of `work`, or raise its OSError or ClusterError."""
         return await self.run_counting(volume, partial(_without_progress, work), Progress())
 
-    async def run_counting(
+    async def run_counting[T](
         self, volume: str, work: Callable[[Progress], T], progress: Progress
     ) -> T:
         """Like `run`, and keep `progress` up to date. Cancellation kills the child."""
@@ -84,7 +82,7 @@ async def answering(volume: str) -> AsyncIterator[None]:
         raise _stalled(volume) from error
 
 
-def _without_progress(work: Callable[[], T], _: Progress) -> T:
+def _without_progress[T](work: Callable[[], T], _: Progress) -> T:
     return work()
 
 

@@ -14,7 +14,6 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from shlex import quote
-from typing import TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -51,7 +50,6 @@ from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
 
 _REMOVED = ".removed-"
 STAGING = ".staging"
@@ -244,7 +242,7 @@ class Volumes:
             elif mount is not None:
                 raise NotFound(f"the node has no copy of volume {name}")
 
-    async def on_files(self, name: str, work: Callable[[], T]) -> T:
+    async def on_files[T](self, name: str, work: Callable[[], T]) -> T:
         """Run blocking work on a volume's files; it must be picklable, for a replicated one."""
         if self.is_replicated(name):
             return await self.children.run(name, work)

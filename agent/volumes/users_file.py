@@ -29,7 +29,7 @@ def read(files: Path) -> Users | None:
     try:
         with open(files.with_name(_NAME), "rb", opener=_open_existing) as file:
             return parse_users(file.read(_MAX_BYTES).decode(errors="replace"))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         if not is_damage(error):

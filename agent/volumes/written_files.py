@@ -69,7 +69,7 @@ def read_content(volume: Volume) -> Content | None:
     """Return what was stored. Without it, `look` compares with the image alone."""
     try:
         return msgspec.json.decode(_file_of(volume).read_bytes(), type=Content)
-    except (OSError, msgspec.MsgspecError):
+    except OSError, msgspec.MsgspecError:
         return None
 
 
@@ -109,7 +109,7 @@ def _compare(
 def _image_files(mounted: Mounted) -> dict[str, _File]:
     try:
         top = rootfs.open_inside(mounted.root, mounted.destination, os.O_PATH | os.O_DIRECTORY)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return {}
     try:
         return {file.path: file for file in _files(Path(f"/proc/self/fd/{top}"), [])}

@@ -7,7 +7,6 @@ registry serves it to them.
 
 import re
 from collections.abc import Iterator, Mapping
-from typing import TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -32,8 +31,6 @@ from shoal.model.errors import ClusterError, ErrorCode, NotFound, PermissionDeni
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.git.grants import scope_in
 from shoal.model.ids import NodeID
-
-T = TypeVar("T")
 
 _ID = re.compile(r"(sha256:)?[0-9a-f]{4,64}")
 _KEPT_IMAGES = 300
@@ -184,7 +181,7 @@ class ImageRights:
         while len(self._served) > _REMEMBERED_ANSWERS:
             del self._served[next(iter(self._served))]
 
-    async def _ask(
+    async def _ask[T](
         self, node: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
     ) -> T:
         return await read_answer(self._ask_agent(node, path, headers), kind, _ANSWER_SECONDS)

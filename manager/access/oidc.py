@@ -8,7 +8,6 @@ import base64
 import hashlib
 from collections.abc import Mapping
 from datetime import datetime, timedelta
-from typing import TypeVar
 from urllib.parse import quote
 
 import aiohttp
@@ -33,8 +32,6 @@ from shoal.model.access.api import OidcSettings, OidcSpec
 from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unauthenticated
-
-T = TypeVar("T")
 
 _TIMEOUT = aiohttp.ClientTimeout(total=15)
 _MAX_BYTES = 1 << 20
@@ -218,7 +215,7 @@ def _secure_url(text: str) -> URL:
     return url
 
 
-async def _ask(
+async def _ask[T](
     spec: OidcSpec,
     address: str,
     kind: type[T],

@@ -6,7 +6,6 @@ and sign-in works without a quorum. Revocations are in the store.
 
 import base64
 from datetime import datetime, timedelta
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -21,8 +20,6 @@ from shoal.model.access.audit import Caller, CallerKind, role_text
 from shoal.model.access.records import EndedSession, OidcProvider, User, apps_of
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Internal, Unauthenticated
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 LIFETIME = timedelta(hours=12)
 _ENDED = "the session has ended: log in again"
@@ -43,7 +40,7 @@ class Principal(msgspec.Struct, frozen=True):
     apps: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, user: User) -> "Principal":
+    def of(cls, user: User) -> Principal:
         return cls(user.name, user.role, user.id, user.stamp, apps_of(user))
 
     def caller(self, via: str, address: str) -> Caller:
@@ -126,7 +123,7 @@ class Sessions:
         sealed = self._operations.sealer.seal(msgspec.json.encode(value), type(value).__name__)
         return base64.urlsafe_b64encode(sealed).decode()
 
-    def unseal(self, text: str, kind: type[T]) -> T:
+    def unseal[T: msgspec.Struct](self, text: str, kind: type[T]) -> T:
         try:
             sealed = base64.b64decode(text, b"-_", ignorechars=b"")
             plain = self._operations.sealer.open(sealed, kind.__name__)

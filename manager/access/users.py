@@ -4,7 +4,6 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable
 from datetime import timedelta
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -18,8 +17,6 @@ from shoal.model.access.records import AccessSettings, AppUser, User, apps_of, i
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
 from shoal.model.git.reviews import SCOPE_SUFFIX
-
-U = TypeVar("U", bound=User)
 
 _NAME = re.compile(r"[a-z0-9][a-z0-9_.@+-]{0,63}")
 _APP = re.compile(r"[a-zA-Z0-9][\w.-]{0,49}", re.ASCII)
@@ -159,7 +156,7 @@ class Users:
             lambda: (Group((Delete(self.named(name)),), "user removed"), None)
         )
 
-    def with_new_certificate(
+    def with_new_certificate[U: User](
         self, user: U, csr: str, settings: AccessSettings, life: timedelta
     ) -> tuple[U, str]:
         """Return the user with a new certificate, which replaces the last one, and its PEM."""

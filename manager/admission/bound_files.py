@@ -36,7 +36,7 @@ class Source(NamedTuple):
     kind: str
     name: str
 
-    def may_be(self, other: "Source") -> bool:
+    def may_be(self, other: Source) -> bool:
         if self.kind == other.kind == VOLUME:
             return may_be_same(self.name, other.name)
         return self == other

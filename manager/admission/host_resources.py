@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Collection, Container, Iterable
-from typing import TypeVar
 
 import msgspec
 
@@ -28,8 +27,6 @@ from shoal.model.volumes.locations import VolumeClaim
 _ASK_SECONDS = 15.0
 _MAX_BYTES = 16 << 20
 BUILT_IN_NETWORKS = frozenset({"", "default", "bridge", "host", "none"})
-
-Answer = TypeVar("Answer")
 
 
 class _Network(msgspec.Struct, frozen=True, rename="pascal"):
@@ -121,12 +118,16 @@ class HostResources:
                     " an admin"
                 )
 
-    async def _ask_hosts(self, objects: str, kind: type[Answer], concern: str) -> list[Answer]:
+    async def _ask_hosts[Answer](
+        self, objects: str, kind: type[Answer], concern: str
+    ) -> list[Answer]:
         """Return each ready node's list of volumes or networks."""
         nodes = (node for node in self._memory.nodes() if counts_as_ready(self._memory, node))
         return await run_all(self._ask(node, objects, kind, concern) for node in nodes)
 
-    async def _ask(self, node: Node, objects: str, kind: type[Answer], concern: str) -> Answer:
+    async def _ask[Answer](
+        self, node: Node, objects: str, kind: type[Answer], concern: str
+    ) -> Answer:
         try:
             async with asyncio.timeout(_ASK_SECONDS):
                 _, body = await get(self._agents, node.id, f"/{objects}", limit=_MAX_BYTES)

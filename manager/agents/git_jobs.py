@@ -12,12 +12,12 @@ from shoal.model.ids import NodeID
 if TYPE_CHECKING:
     from shoal.model.git.jobs import GitEvent, GitJob
 
-RunGitJob = Callable[["GitJob"], AsyncGenerator["GitEvent", None]]
+RunGitJob = Callable[["GitJob"], AsyncGenerator["GitEvent"]]
 
 
 def run_git_job(
-    agents: AgentConnector, view: View, node: NodeID, job: "GitJob"
-) -> AsyncGenerator["GitEvent", None]:
+    agents: AgentConnector, view: View, node: NodeID, job: GitJob
+) -> AsyncGenerator[GitEvent]:
     from manager.agents.job_streams import job_events
     from shoal.model.git.jobs import GitEvent
 

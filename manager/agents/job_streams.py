@@ -2,7 +2,6 @@
 
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from typing import TypeVar
 
 import msgspec
 
@@ -14,14 +13,12 @@ from shoal.model.api.routes.route import Route
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Node
 
-E = TypeVar("E")
-
 SILENT_SECONDS = 120.0
 
 
-async def job_events(
+async def job_events[E](
     agents: AgentConnector, node: Node, route: Route, job: object, kind: type[E]
-) -> AsyncGenerator[E, None]:
+) -> AsyncGenerator[E]:
     """Yield a job's events; closing the generator ends the job."""
     request = Request("POST", route.path(), [JSON_CONTENT], msgspec.json.encode(job))
     async with AsyncExitStack() as stack:

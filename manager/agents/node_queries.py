@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 
@@ -13,7 +12,6 @@ from shoal.model.errors import ClusterError, ErrorCode, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.releases import EngineVersion
 
-T = TypeVar("T")
 AskAgent = Callable[[NodeID, str, Mapping[str, str]], Awaitable[tuple[int, bytes]]]
 """Sends a GET with these headers to a node's Engine API; returns the status and the body."""
 
@@ -51,7 +49,7 @@ class NodeQueries:
         except TimeoutError as error:
             raise no_response(self._seconds) from error
 
-    async def read(
+    async def read[T](
         self, node: NodeID, target: str, kind: type[T], headers: Mapping[str, str] | None = None
     ) -> T:
         """GET and decode JSON; raise `ClusterError` on a non-200 or invalid response."""
@@ -61,7 +59,7 @@ class NodeQueries:
                 request, kind, self._seconds, lambda status, _: Unavailable(f"status {status}")
             )
 
-    async def read_or_none(self, node: NodeID, target: str, kind: type[T]) -> T | None:
+    async def read_or_none[T](self, node: NodeID, target: str, kind: type[T]) -> T | None:
         try:
             return await self.read(node, target, kind)
         except ClusterError:
@@ -73,7 +71,7 @@ class NodeQueries:
         return found.release if found else None
 
 
-async def read_answer(
+async def read_answer[T](
     request: Awaitable[tuple[int, bytes]],
     kind: type[T],
     seconds: float,

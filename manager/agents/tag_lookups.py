@@ -4,7 +4,6 @@
 """
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from manager.agents.node_queries import AskAgent, read_answer
 from shoal.common.engine_http.client_request import build_target
@@ -19,7 +18,6 @@ from shoal.model.errors import ClusterError, NotFound, is_temporary
 from shoal.model.formats.image_reference import Reference
 from shoal.model.ids import NodeID
 
-T = TypeVar("T")
 _AGENT_SECONDS = 10.0
 
 
@@ -53,6 +51,6 @@ class TagQueries:
         target = build_target(TAG_VERSIONS.path(), query=query)
         return await self._read(target, login, dict[str, NewerTags], LIST_SECONDS)
 
-    async def _read(self, target: str, login: str, kind: type[T], seconds: float) -> T:
+    async def _read[T](self, target: str, login: str, kind: type[T], seconds: float) -> T:
         request = self._ask(self._node, target, {"X-Registry-Auth": login})
         return await read_answer(request, kind, seconds + _AGENT_SECONDS)

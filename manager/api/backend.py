@@ -51,7 +51,7 @@ class Backend:
     run_git_job: RunGitJob
     leader: Callable[[], NodeID | None]
     """Returns the current leader, as far as this manager knows."""
-    git_sources: Callable[[], "Sources | None"]
+    git_sources: Callable[[], Sources | None]
 
     async def catch_up(self, call: Call) -> bool:
         """Wait until this manager's state is current; False if there is no quorum."""

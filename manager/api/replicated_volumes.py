@@ -4,7 +4,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 from aiohttp import web
@@ -50,8 +49,6 @@ from shoal.model.objects import Node
 from shoal.model.replication.records import Phase
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.volumes.room import CopySize, compare, total_size
-
-T = TypeVar("T")
 
 _REMOVAL_SECONDS, _REPORT_SECONDS = 60.0, 10.0
 
@@ -195,7 +192,7 @@ class ReplicatedVolumeHandlers:
                 )
         return use
 
-    async def _get(self, node: Node, target: str, kind: type[T]) -> T:
+    async def _get[T](self, node: Node, target: str, kind: type[T]) -> T:
         status, body = await ask_node(self._backend.agents, node, "GET", target)
         if status != HTTPStatus.OK:
             raise error_from_response(status, body)

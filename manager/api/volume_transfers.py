@@ -171,7 +171,7 @@ class VolumeTransferHandlers:
         restore = await self._file_restore()
         return call.json(await restore.start(call.parts["id"], request))
 
-    async def _file_restore(self) -> "FileRestore":
+    async def _file_restore(self) -> FileRestore:
         await import_in_thread("manager.backup.volume_restore.file_restore")
         from manager.backup.volume_restore.file_restore import FileRestore
 

@@ -57,7 +57,7 @@ class AppValues:
         self.read()
 
     @classmethod
-    def of_task(cls, view: View, sealer: Sealer, task: Task) -> "AppValues":
+    def of_task(cls, view: View, sealer: Sealer, task: Task) -> AppValues:
         return cls(view, sealer, [app_of(task.service_spec.labels)], [task.service_spec])
 
     def read(self) -> None:

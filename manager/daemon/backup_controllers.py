@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from manager.backup.volumes.storages import Storages
 
 
-def _storages(m: ManagerParts) -> "Storages":
+def _storages(m: ManagerParts) -> Storages:
     from manager.backup.volumes.storages import Storages
 
     return Storages(m.memory, m.sealer, m.env.backups.open_volumes)
 
 
-def _image_tools(m: ManagerParts, c: Context) -> "ImageTools":
+def _image_tools(m: ManagerParts, c: Context) -> ImageTools:
     from manager.backup.images.tools import ImageTools
     from manager.images.transfer import ImageTransfer
 

@@ -151,7 +151,7 @@ class Environment(Struct, frozen=True, kw_only=True):
 class Blueprint(Struct, frozen=True, kw_only=True):
     """A manager's replaceable components; tests swap some to inject faults."""
 
-    controllers: Sequence[Controller["ManagerParts"]]
+    controllers: Sequence[Controller[ManagerParts]]
     deciders: Sequence[Row] = TABLE
     barrier: Callable[..., ReadBarrier] = ReadBarrier
     checks: Callable[..., StoreLimits] = StoreLimits

@@ -9,7 +9,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from datetime import datetime
-from typing import TypeVar, cast
+from typing import cast
 from urllib.parse import urlencode
 from zlib import crc32
 
@@ -64,7 +64,6 @@ _ANSWER_SECONDS = 3.0
 _OK = 200
 _IMAGE_ID = re.compile(r"(?:sha256:)?([0-9a-f]{4,64})")
 NOBODY = NodeID("")
-T = TypeVar("T")
 
 
 class Copy(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -367,7 +366,7 @@ class ImageHosts:
             return None
         return msgspec.structs.replace(copy, node=host.id, address=self._address_of(host))
 
-    async def _get(self, host: Node, target: str, model: type[T]) -> T | None:
+    async def _get[T](self, host: Node, target: str, model: type[T]) -> T | None:
         """Return a node's response; None if it refuses or is unreachable."""
         if not counts_as_ready(self._view, host) or not host.addr:
             return None

@@ -69,7 +69,7 @@ class ImageTransfer:
         _, manifest = await self._manifest(copies, _digest_of(name))
         return manifest.config is not None  # only registries provide an index
 
-    async def archive(self, names: Sequence[str]) -> AsyncGenerator[bytes, None]:
+    async def archive(self, names: Sequence[str]) -> AsyncGenerator[bytes]:
         yield _file("oci-layout", b'{"imageLayoutVersion":"1.0.0"}')
         entries, sent = [], set[str]()
         for name in names:
@@ -95,7 +95,7 @@ class ImageTransfer:
             raise Unavailable("no node is ready to take the images")
         node, unpacking = keepers[0], ExitStack()
 
-        async def sent() -> AsyncGenerator[bytes, None]:
+        async def sent() -> AsyncGenerator[bytes]:
             async for chunk in archive:
                 yield chunk
             unpacking.enter_context(unmeasured())  # a node reports no progress of that
@@ -133,9 +133,7 @@ class ImageTransfer:
         except msgspec.MsgspecError as error:
             raise FailedPrecondition(f"the manifest {digest} is invalid: {error}") from error
 
-    async def _blob_file(
-        self, copies: Sequence[Copy], digest: str
-    ) -> AsyncGenerator[bytes, None]:
+    async def _blob_file(self, copies: Sequence[Copy], digest: str) -> AsyncGenerator[bytes]:
         async with self._download(copies, "blobs", digest) as (size, chunks):
             yield _header(_path_of(digest), size)
             async for chunk in chunks:

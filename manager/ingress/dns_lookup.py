@@ -16,6 +16,6 @@ async def resolve_addresses(name: str) -> set[str]:
         async with asyncio.timeout(_DNS_SECONDS):
             loop = asyncio.get_running_loop()
             found = await loop.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-    except (OSError, UnicodeError):  # a timeout is an OSError
+    except OSError, UnicodeError:  # a timeout is an OSError
         return set()
     return {str(ip_address(address[0])) for *_, address in found}

@@ -119,7 +119,7 @@ class HostUsages:
                     self.usages[node] = msgspec.json.decode(line, type=HostUsage)
                     self._note_answer(node)
                     line = await _next_line(lines, 2 * USAGE_SECONDS)
-        except (ClusterError, OSError, msgspec.MsgspecError):
+        except ClusterError, OSError, msgspec.MsgspecError:
             self._note_silence(node)
 
     def _note_silence(self, node: NodeID) -> None:

@@ -1,14 +1,11 @@
 """Finds an object by ID, exact name or ID prefix. Pure."""
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from manager.state.view import View
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.objects import Config, Network, Node, Secret, Service, Task
 from shoal.model.validate.spec_errors import ambiguous, not_found
-
-T = TypeVar("T", Node, Service, Task, Network, Secret, Config)
 
 
 def find_service(view: View, name_or_id: str) -> Service:
@@ -49,10 +46,7 @@ def find_network(view: View, name_or_id: str) -> Network:
     )
 
 
-P = TypeVar("P", Secret, Config)
-
-
-def visible_payloads(payloads: Iterable[P]) -> list[P]:
+def visible_payloads[P: (Secret, Config)](payloads: Iterable[P]) -> list[P]:
     """Return the secrets or configs that users see, excluding replaced ones."""
     return [payload for payload in payloads if not payload.replaced]
 
@@ -77,7 +71,7 @@ def find_config(view: View, name_or_id: str) -> Config:
     )
 
 
-def _by_name(
+def _by_name[T: (Node, Service, Task, Network, Secret, Config)](
     kind: str, name_or_id: str, among: Iterable[T], name: Callable[[T], str]
 ) -> T | None:
     found = [candidate for candidate in among if name_or_id and name(candidate) == name_or_id]
@@ -86,7 +80,9 @@ def _by_name(
     return found[0] if found else None
 
 
-def _by_prefix(kind: str, name_or_id: str, among: Iterable[T]) -> T:
+def _by_prefix[T: (Node, Service, Task, Network, Secret, Config)](
+    kind: str, name_or_id: str, among: Iterable[T]
+) -> T:
     found = [
         candidate for candidate in among if name_or_id and candidate.id.startswith(name_or_id)
     ]

@@ -9,7 +9,7 @@ written.
 
 import asyncio
 from collections.abc import Callable, Collection, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
@@ -35,8 +35,7 @@ from shoal.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
-Decide = Callable[[], tuple[Group, T]]
+type Decide[T] = Callable[[], tuple[Group, T]]
 """Reads memory and returns the changes and the result for the caller. It must not await."""
 
 _PAUSES = (0.0, 0.2, 0.8, 2.0, 4.0, 0.0)
@@ -107,7 +106,7 @@ class StoreWriter:
         """Whether memory shows all that this writer has stored."""
         return self._memory.revision >= self._written
 
-    async def write(self, decide: Decide[T], size: int = 0) -> T:
+    async def write[T](self, decide: Decide[T], size: int = 0) -> T:
         """Commit the changes from `decide` and return its result. Its errors propagate.
 
         `size` is the request's JSON size; for a large one, `decide` runs in a thread.

@@ -15,7 +15,6 @@ import random
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from enum import Enum, auto
-from typing import Generic, TypeVar
 
 import structlog
 from msgspec import Struct
@@ -37,7 +36,6 @@ from shoal.model.objects import Object
 
 _log = structlog.get_logger(__name__)
 
-Parts = TypeVar("Parts")
 Reconcile = Callable[[], Awaitable[float | None]]
 
 MIN_PAUSE_SECONDS = 0.01
@@ -57,7 +55,7 @@ class Scope(Enum):
     """On every real manager, but not in simulation: needs the host's files or etcd process."""
 
 
-class Controller(Struct, Generic[Parts], frozen=True):
+class Controller[Parts](Struct, frozen=True):
     """Declares a controller: how to build it, where it runs and what triggers it.
 
     Attributes:
@@ -77,7 +75,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
 
     name: str
     scope: Scope
-    build: Callable[[Parts, "Context"], Reconcile]
+    build: Callable[[Parts, Context], Reconcile]
     woken_by: tuple[type[Object], ...] = ()
     only_if: ChangeFilter | None = None
     collects_events: bool = False
@@ -103,7 +101,7 @@ class Context(Struct, frozen=True):
     """
 
     commit: Commit
-    jobs: "Jobs"
+    jobs: Jobs
     is_active: Callable[[], bool]
     leader_silence: float
     events: list[Event] = []
@@ -118,7 +116,7 @@ class _Term(Struct, frozen=True):
     delays: Iterator[float]
 
 
-class ControllerRunner(Generic[Parts]):
+class ControllerRunner[Parts]:
     """Runs the controllers of one manager; `parts` is passed to each row's `build`."""
 
     def __init__(
@@ -192,7 +190,7 @@ class ControllerRunner(Generic[Parts]):
                         failures.reset()
                         await _wait(woken, seconds, row.batch_seconds)
 
-    def _context(self, term: _Term | None, jobs: "Jobs") -> Context:
+    def _context(self, term: _Term | None, jobs: Jobs) -> Context:
         memory = self._memory
         if term is None:
             return Context(Commit(self._kv, memory, self._ids), jobs, lambda: True, 0.0)
@@ -222,7 +220,9 @@ class ControllerRunner(Generic[Parts]):
 
 
 @contextmanager
-def _collecting(memory: Memory, row: Controller[Parts], found: list[Event]) -> Iterator[None]:
+def _collecting[Parts](
+    memory: Memory, row: Controller[Parts], found: list[Event]
+) -> Iterator[None]:
     """Add the changes that trigger a controller to `found`."""
 
     def collect(events: Sequence[Event]) -> None:
@@ -244,7 +244,7 @@ class Jobs:
     """
 
     def __init__(
-        self, group: asyncio.TaskGroup, woken: asyncio.Event, failures: "_Failures"
+        self, group: asyncio.TaskGroup, woken: asyncio.Event, failures: _Failures
     ) -> None:
         self._group = group
         self._woken = woken
@@ -278,7 +278,7 @@ class Jobs:
 class _Failures:
     """Logs the consecutive failures of a controller, and waits longer after each."""
 
-    def __init__(self, row: Controller[Parts], rng: random.Random) -> None:
+    def __init__[Parts](self, row: Controller[Parts], rng: random.Random) -> None:
         self._name = row.name
         self._backoff = row.retry
         self._rng = rng

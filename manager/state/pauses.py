@@ -7,7 +7,7 @@ replaces the cluster, so it pauses only the rows with a `note`, each until its o
 
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -28,11 +28,10 @@ from shoal.model.nodes.reboots import RebootSchedule
 from shoal.model.problems.alerts import AlertChannel
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 
-T = TypeVar("T")
 DNS_RESUME_COMMAND = "shoal dns resume"
 
 
-class Pause(Struct, Generic[T], frozen=True):
+class Pause[T](Struct, frozen=True):
     """Work that waits for the take-over.
 
     Attributes:

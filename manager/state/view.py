@@ -8,7 +8,7 @@ an await.
 
 from collections.abc import Iterable, Sequence
 from datetime import datetime, timedelta
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 from msgspec import field
@@ -41,8 +41,6 @@ from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole, NodeState
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim, claim_name
-
-K = TypeVar("K", bound=KeyedObject)
 
 
 class NodeTotals(msgspec.Struct, kw_only=True, gc=False):
@@ -178,9 +176,9 @@ class View(Protocol):
 
     def configs(self) -> Iterable[Config]: ...
 
-    def keyed(self, kind: type[K], name: str) -> K | None: ...
+    def keyed[K: KeyedObject](self, kind: type[K], name: str) -> K | None: ...
 
-    def all_keyed(self, kind: type[K], parent: str = "") -> Sequence[K]:
+    def all_keyed[K: KeyedObject](self, kind: type[K], parent: str = "") -> Sequence[K]:
         """Return the objects of a kind; with `parent`, those named `<parent>/<anything>`."""
         ...
 

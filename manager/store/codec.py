@@ -7,7 +7,7 @@ so that older managers can read newer records; `unknown_fields` keeps them in a 
 
 from datetime import datetime
 from functools import cache
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 import msgspec
 
@@ -28,7 +28,6 @@ from shoal.model.spec.task import GenericResource, LogDriver
 from shoal.model.states import TaskState
 
 _ENCODER = msgspec.json.Encoder()
-T = TypeVar("T")
 
 
 class TaskRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -75,7 +74,7 @@ def _decoder(model: Any) -> Any:
     return msgspec.json.Decoder(model)
 
 
-def decode(data: bytes, model: type[T]) -> T:
+def decode[T](data: bytes, model: type[T]) -> T:
     """Parse a stored record. Raises `Internal` if that fails, since users cannot cause it."""
     try:
         decoded: T = _decoder(cast("Any", model)).decode(data)

@@ -79,7 +79,7 @@ _ERRORS_BY_CODE: dict[grpc.StatusCode, type[errors.ClusterError]] = {
 
 
 @asynccontextmanager
-async def connect(directory: Path) -> AsyncIterator["EtcdKV"]:
+async def connect(directory: Path) -> AsyncIterator[EtcdKV]:
     """Open a channel to the etcd in `directory`; connection errors show at the first call."""
     socket = directory / SOCKET_NAME
     if len(bytes(socket)) > 107:

@@ -9,7 +9,7 @@ nothing.
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -91,7 +91,6 @@ class Part(msgspec.Struct, frozen=True):
     raw: bytes = b""
 
 
-T = TypeVar("T")
 Listener = Callable[[Sequence[Event]], None]
 ChangeFilter = Callable[[Event, View], bool]
 
@@ -177,7 +176,7 @@ class Memory(Tables):
         self._waiting.append((revision, waiter))
         await waiter
 
-    async def read_in_thread(self, read: Callable[[], T]) -> T:
+    async def read_in_thread[T](self, read: Callable[[], T]) -> T:
         """Run a slow read in a thread, blocking changes until it is done."""
         async with self.changing:
             return await uninterrupted(asyncio.to_thread(read))

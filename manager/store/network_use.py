@@ -4,8 +4,6 @@ A task that has ended uses none, although its record still lists them. `tables` 
 claims up for each network. Pure.
 """
 
-from typing import TypeVar
-
 import msgspec
 
 from manager.state.view import NetworkUse
@@ -33,7 +31,7 @@ class NetworkClaims(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         found = dict.fromkeys(network for network, _ in self.addresses)
         return tuple(found | dict.fromkeys(self.waits_for))
 
-    def minus(self, other: "NetworkClaims") -> "NetworkClaims":
+    def minus(self, other: NetworkClaims) -> NetworkClaims:
         """Return the claims that `other` does not have."""
         same = self.waiting == other.waiting
         return NetworkClaims(
@@ -92,10 +90,7 @@ def add_claims(use: NetworkUse, claims: NetworkClaims, network: NetworkID, sign:
         add_count(use.waiting, claims.waiting, sign)
 
 
-K = TypeVar("K")
-
-
-def add_count(counts: dict[K, int], key: K, by: int) -> None:
+def add_count[K](counts: dict[K, int], key: K, by: int) -> None:
     """Add to a counter; remove it if it becomes zero."""
     value = counts.get(key, 0) + by
     if value:

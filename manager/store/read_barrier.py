@@ -109,7 +109,7 @@ class ReadBarrier:
             try:
                 async with self._reads.attempt():
                     found = await self._store.range(_PROBE, count_only=True)
-            except (TimeoutError, errors.Unavailable):
+            except TimeoutError, errors.Unavailable:
                 await asyncio.sleep(RETRY_SECONDS)
             else:
                 return found.revision

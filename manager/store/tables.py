@@ -8,7 +8,7 @@ are updated incrementally; a property test compares them with a recount.
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
 from operator import attrgetter
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from manager.state.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals, may_write
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
@@ -31,8 +31,6 @@ from shoal.model.objects import (
 from shoal.model.sidecars import owner_names
 from shoal.model.states import TaskState
 
-T = TypeVar("T")
-K = TypeVar("K", bound=KeyedObject)
 _ID = attrgetter("id")
 
 
@@ -57,7 +55,7 @@ class Bucket:
         self.items.pop(identity, None)
         self._ids = self._ordered = None
 
-    def copy(self) -> "Bucket":
+    def copy(self) -> Bucket:
         made = Bucket(dict(self.items))
         made._ids, made._ordered = self._ids, self._ordered
         return made
@@ -111,7 +109,7 @@ def _task_index_keys(task: Task) -> list[tuple[str, str]]:
 class Tables:
     """One layer of objects and indexes; lookups fall through to the layer below."""
 
-    def __init__(self, below: "Tables | None" = None) -> None:
+    def __init__(self, below: Tables | None = None) -> None:
         self._below = below
         self._objects: dict[str, StoredObject | None] = {}
         self._buckets: dict[tuple[str, str], Bucket] = {}
@@ -154,7 +152,7 @@ class Tables:
             layer = layer._below
         return None
 
-    def _typed(self, identity: str, kind: type[T]) -> T | None:
+    def _typed[T](self, identity: str, kind: type[T]) -> T | None:
         found = self.find(identity)
         return found if isinstance(found, kind) else None
 
@@ -204,7 +202,7 @@ class Tables:
     def service_versions(self) -> Iterable[ServiceVersion]:
         return self._collect(ServiceVersion)
 
-    def _collect(self, kind: type[T]) -> list[T]:
+    def _collect[T](self, kind: type[T]) -> list[T]:
         """Return all objects of a kind, sorted by ID. Slow: it scans every object."""
         seen, layer = self._objects, self._below
         while layer is not None:
@@ -262,10 +260,10 @@ class Tables:
     def configs(self) -> Iterable[Config]:
         return self.bucket("config")
 
-    def keyed(self, kind: type[K], name: str) -> K | None:
+    def keyed[K: KeyedObject](self, kind: type[K], name: str) -> K | None:
         return self._typed(kind.id_for(name), kind)
 
-    def all_keyed(self, kind: type[K], parent: str = "") -> Sequence[K]:
+    def all_keyed[K: KeyedObject](self, kind: type[K], parent: str = "") -> Sequence[K]:
         return self.bucket(kind.table, parent)
 
     def totals(self, node: NodeID) -> NodeTotals:

@@ -185,7 +185,7 @@ def _write(manager: Host) -> float:
             manager.reconnected().ask(
                 "POST", "/configs/create", {"Name": next(_names), "Data": "eA=="}
             )
-        except (SystemExit, OSError, HTTPException):  # `ask` exits on an error response
+        except SystemExit, OSError, HTTPException:  # `ask` exits on an error response
             return False
         return True
 

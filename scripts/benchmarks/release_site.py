@@ -30,7 +30,7 @@ class Visitor:
             and the number of its deploy.
     """
 
-    def __init__(self, site: "Site", rate: float, path: str = "/") -> None:
+    def __init__(self, site: Site, rate: float, path: str = "/") -> None:
         self._site = site
         self.rate, self.path = rate, path
         self.methods: tuple[str, ...] = ("GET",)

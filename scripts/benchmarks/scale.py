@@ -259,7 +259,7 @@ class _Cluster:
             fewest_peers=min(part.fewest_peers for part in parts),
         )
 
-    def _processor_seconds(self) -> "_Usage":
+    def _processor_seconds(self) -> _Usage:
         pids = [("simulated", process.pid) for process in self._processes]
         for host in self._managers.values():
             found = host.pids()

@@ -45,7 +45,7 @@ async def _join(manager: str, token: str, host: JoiningHost) -> Joined:
     while True:
         try:
             return await join(manager, token, host, key)
-        except (ResourceExhausted, Unavailable):
+        except ResourceExhausted, Unavailable:
             await asyncio.sleep(1)
 
 

@@ -4,7 +4,7 @@ import argparse
 import shlex
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from shoal import __version__
 from shoal.cli.client.api import Client
@@ -37,7 +37,6 @@ NO_CONSENT = Consent()
 Confirmed = Sequence[tuple[str, str]]
 """The query parameters with which a request accepts risky changes, by ID or by kind."""
 UNCHANGED = "nothing was changed"
-T = TypeVar("T")
 
 
 def add_consent_arguments(parser: argparse.ArgumentParser) -> None:
@@ -101,7 +100,7 @@ def confirming(values: Iterable[str]) -> Confirmed:
     return [("confirmed", str(value)) for value in dict.fromkeys(values)]
 
 
-async def asking_again(attempt: Callable[[], Awaitable[T]]) -> T:
+async def asking_again[T](attempt: Callable[[], Awaitable[T]]) -> T:
     """Run `attempt`, which reads a plan, asks and writes, until the plan was still true."""
     for _ in range(MAX_CONFIRMATIONS):
         try:

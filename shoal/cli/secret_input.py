@@ -28,7 +28,7 @@ def read_secret(what: str, *, confirm: bool = False, multiline: bool = False) ->
             secret = getpass.getpass(f"{what.capitalize()}: ")
             if confirm and secret and getpass.getpass("Again: ") != secret:
                 raise InvalidArgument(f"the {what}s do not match")
-        except (EOFError, KeyboardInterrupt):
+        except EOFError, KeyboardInterrupt:
             secret = ""
         except UnicodeError as error:
             raise InvalidArgument(

@@ -6,13 +6,12 @@ status. A module with subcommands for another module's command defines `add_comm
 
 import argparse
 from collections.abc import Awaitable, Callable
-from typing import TypeAlias
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.model.formats.units import parse_duration
 
-Subcommands: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
+type Subcommands = argparse._SubParsersAction[argparse.ArgumentParser]
 ClientAction = Callable[[Client, argparse.Namespace], Awaitable[int]]
 
 

@@ -45,7 +45,7 @@ class MeshPeer(FullJSON, frozen=True, kw_only=True):
     seen_endpoints: tuple[str, ...] = ()
     direct_peers: tuple[str, ...] = ()
 
-    def has_direct_path(self, other: "MeshPeer") -> bool:
+    def has_direct_path(self, other: MeshPeer) -> bool:
         """Whether either host has reported a direct path to the other."""
         return other.address in self.direct_peers or self.address in other.direct_peers
 

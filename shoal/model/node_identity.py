@@ -15,12 +15,12 @@ class Machine(Struct, frozen=True, kw_only=True, gc=False):
     hostname: str = ""
     addresses: tuple[str, ...] = ()
 
-    def is_at(self, other: "Machine") -> bool:
+    def is_at(self, other: Machine) -> bool:
         """Whether both have the same name and addresses, as the boots of one machine do."""
         is_same = (self.hostname, self.addresses) == (other.hostname, other.addresses)
         return is_same and bool(self.addresses)
 
-    def is_same(self, other: "Machine") -> bool:
+    def is_same(self, other: Machine) -> bool:
         """Whether both are one machine, in the same boot or another."""
         return self.boot_id == other.boot_id or self.is_at(other)
 

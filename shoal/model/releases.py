@@ -45,7 +45,7 @@ class Format(Struct, frozen=True):
     def text(self) -> str:
         return f"{self.state}, etcd {'.'.join(map(str, self.etcd)) or 'unknown'}"
 
-    def reads(self, other: "Format") -> bool:
+    def reads(self, other: Format) -> bool:
         """Whether software that supports this format can open data of the other."""
         return self.state >= other.state and (not self.etcd or self.etcd >= other.etcd)
 

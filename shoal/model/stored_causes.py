@@ -154,9 +154,9 @@ class Why(Enum):
         self,
         subject: str = "",
         detail: str = "",
-        inner: "StoredCause | None" = None,
-        refusals: "tuple[tuple[str, StoredCause | None], ...]" = (),
-    ) -> "StoredCause":
+        inner: StoredCause | None = None,
+        refusals: tuple[tuple[str, StoredCause | None], ...] = (),
+    ) -> StoredCause:
         return StoredCause(self, subject, detail, inner, refusals)
 
 
@@ -180,10 +180,10 @@ class StoredCause(Struct, frozen=True, cache_hash=True):
     kind: Why
     subject: str = ""
     detail: str = ""
-    inner: "StoredCause | None" = None
-    refusals: "tuple[tuple[str, StoredCause | None], ...]" = ()
+    inner: StoredCause | None = None
+    refusals: tuple[tuple[str, StoredCause | None], ...] = ()
 
-    def find(self, *kinds: Why) -> "StoredCause | None":
+    def find(self, *kinds: Why) -> StoredCause | None:
         """Return this cause or the first one inside it that has one of these kinds."""
         if self.kind in kinds:
             return self

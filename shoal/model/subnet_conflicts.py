@@ -9,12 +9,8 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses
 from itertools import accumulate
-from typing import TypeVar
 
 from shoal.model.formats.addresses import AnyNetwork, network_of
-
-T = TypeVar("T")
-N = TypeVar("N", IPv4Network, IPv6Network)
 
 APP_POOLS = ("10.24.0.0/14", "10.248.0.0/14")
 """The rarely used ranges that `shoal cluster create` takes for overlay networks (ADR 14)."""
@@ -63,7 +59,7 @@ def specific_routes(found: Iterable[AnyNetwork]) -> tuple[str, ...]:
     return (*map(str, four), *map(str, six))
 
 
-def _collapsed(routes: Iterable[N], length: int) -> list[N]:
+def _collapsed[N: (IPv4Network, IPv6Network)](routes: Iterable[N], length: int) -> list[N]:
     """Merge routes until there are at most `MAX_ROUTES`, by widening the narrowest."""
     found = list(collapse_addresses(routes))
     while len(found) > MAX_ROUTES:
@@ -73,7 +69,7 @@ def _collapsed(routes: Iterable[N], length: int) -> list[N]:
     return found
 
 
-def find_avoiding_routes(
+def find_avoiding_routes[T](
     routes: Iterable[AnyNetwork], find: Callable[[list[AnyNetwork]], T | None]
 ) -> T | None:
     """Call `find` with the routes to avoid, dropping the widest until it succeeds."""

@@ -48,13 +48,13 @@ class Totals(SwarmJSON, frozen=True, kw_only=True):
     abandoned: int = 0
     durations: tuple[int, ...] = ()
 
-    def __add__(self, other: "Totals") -> "Totals":
+    def __add__(self, other: Totals) -> Totals:
         return self._plus(other, 1)
 
-    def __sub__(self, earlier: "Totals") -> "Totals":
+    def __sub__(self, earlier: Totals) -> Totals:
         return self._plus(earlier, -1)
 
-    def _plus(self, other: "Totals", sign: int) -> "Totals":
+    def _plus(self, other: Totals, sign: int) -> Totals:
         pairs = zip_longest(self.durations, other.durations, fillvalue=0)
         return Totals(
             requests=self.requests + sign * other.requests,
@@ -75,10 +75,10 @@ class Side(SwarmJSON, frozen=True, kw_only=True):
     def total(self) -> Totals:
         return self.reads + self.writes
 
-    def __add__(self, other: "Side") -> "Side":
+    def __add__(self, other: Side) -> Side:
         return Side(reads=self.reads + other.reads, writes=self.writes + other.writes)
 
-    def __sub__(self, earlier: "Side") -> "Side":
+    def __sub__(self, earlier: Side) -> Side:
         return Side(reads=self.reads - earlier.reads, writes=self.writes - earlier.writes)
 
 
@@ -89,12 +89,12 @@ class Sides(SwarmJSON, frozen=True, kw_only=True):
     new: Side = Side()
     again: Side = Side()
 
-    def __add__(self, other: "Sides") -> "Sides":
+    def __add__(self, other: Sides) -> Sides:
         return Sides(
             old=self.old + other.old, new=self.new + other.new, again=self.again + other.again
         )
 
-    def __sub__(self, earlier: "Sides") -> "Sides":
+    def __sub__(self, earlier: Sides) -> Sides:
         return Sides(
             old=self.old - earlier.old,
             new=self.new - earlier.new,

@@ -77,7 +77,7 @@ class LastError:
         for line in filter(bytes.strip, lines):
             try:
                 entry = msgspec.json.decode(line, type=_EtcdEntry)
-            except (msgspec.DecodeError, UnicodeDecodeError):
+            except msgspec.DecodeError, UnicodeDecodeError:
                 self._last = line.decode(errors="replace").strip()
                 is_fatal = self._last.startswith(_GO_FAILURES)
             else:

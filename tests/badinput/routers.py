@@ -41,13 +41,13 @@ class Nothing:
 
     revision = 0
 
-    def __getattr__(self, name: str) -> "Nothing":
+    def __getattr__(self, name: str) -> Nothing:
         return Nothing()
 
-    def __call__(self, *_: object) -> "Nothing":
+    def __call__(self, *_: object) -> Nothing:
         return Nothing()
 
-    def __iter__(self) -> Iterator["Nothing"]:
+    def __iter__(self) -> Iterator[Nothing]:
         return iter(())
 
 

@@ -38,7 +38,7 @@ class Engine(ABC):
 
     def run(
         self, app: str, command: str, words: Sequence[str], variables: Mapping[str, str]
-    ) -> "subprocess.CompletedProcess[str]":
+    ) -> subprocess.CompletedProcess[str]:
         """Run a command of Compose, or its counterpart. `docker` is the same for both."""
         return subprocess.run(
             ["docker", *words] if command == "docker" else self.words(app, command, words),

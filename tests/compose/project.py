@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from typing import TypeVar
 
 from tests.compose.differences import is_listed, missed
 from tests.compose.engines import Engine
@@ -19,7 +18,6 @@ from tests.compose.observations import differences_of, facts_of
 from tests.polling import eventually
 from tests.project_files import write_files
 
-T = TypeVar("T")
 Facts = Mapping[str, object]
 
 _PATIENCE_SECONDS = 45
@@ -193,7 +191,7 @@ class Project:
         self._docker.run(self.app, "down", ["--volumes", "--timeout=0"], variables)
         self._shoal.run(self.app, "down", ["--volumes", self.app], {})
 
-    def _on_both(self, step: Callable[[Engine], T]) -> list[T]:
+    def _on_both[T](self, step: Callable[[Engine], T]) -> list[T]:
         with ThreadPoolExecutor() as threads:
             return list(threads.map(step, self._engines))
 
@@ -227,6 +225,6 @@ class Project:
         }
 
 
-def _result(done: "subprocess.CompletedProcess[str]") -> str:
+def _result(done: subprocess.CompletedProcess[str]) -> str:
     status = f"[status {done.returncode}]" if done.returncode else ""
     return f"{done.stdout.strip()} {status}".strip()

@@ -123,7 +123,7 @@ class FakeHost:
         self.containers: dict[TaskID, FakeContainer] = {}
         self._last_address = 0
 
-    def make(self, task: AssignedTask) -> "FakeController":
+    def make(self, task: AssignedTask) -> FakeController:
         """Return a controller for a task; it reuses the task's existing container."""
         return FakeController(self, task, self._behaviour(task), self._clock)
 

@@ -94,7 +94,7 @@ class GitServer:
         self.resign()
         self._leading = self._group.create_task(self._manager.run_row("git sources"))
 
-    async def run(self, job: GitJob) -> AsyncGenerator[GitEvent, None]:
+    async def run(self, job: GitJob) -> AsyncGenerator[GitEvent]:
         self.jobs.append(job)
         heads, work = dict(self.heads), job.work
         await asyncio.sleep(self.list_seconds)

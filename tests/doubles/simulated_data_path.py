@@ -63,7 +63,7 @@ class _Engine:
 class OpenFiles:
     """A container's view of a mount. Its writes fail once that volume engine has ended."""
 
-    def __init__(self, copy: "SimulatedCopy", engine: _Engine) -> None:
+    def __init__(self, copy: SimulatedCopy, engine: _Engine) -> None:
         self._copy = copy
         self._engine = engine
         engine.users += 1
@@ -86,7 +86,7 @@ class OpenFiles:
 class SimulatedCopy:
     """Implements `LocalCopy`. `crash_*` end a process without the agent."""
 
-    def __init__(self, node: "SimulatedDataPath", uid: str) -> None:
+    def __init__(self, node: SimulatedDataPath, uid: str) -> None:
         self._node = node
         self._uid = uid
         self._server: Endpoint | None = None

@@ -10,7 +10,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import Self, TypeVar
+from typing import Self
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -21,8 +21,6 @@ from shoal.model import errors
 from shoal.model.problems.store_usage import StoreUsage
 from tests.doubles.mvcc import Mvcc, put_bytes
 from tests.doubles.simulated_quota import QuotaFiles
-
-T = TypeVar("T")
 
 WATCH_BATCH = 1000
 """Maximum number of revisions in one etcd response while a watch catches up."""
@@ -98,7 +96,7 @@ class SimulatedEtcd:
         self._leases: dict[int, _Lease] = {}
         self._last_lease = 0
 
-    def client(self, member: int = 0) -> "SimulatedKV":
+    def client(self, member: int = 0) -> SimulatedKV:
         """Return a separately disconnectable client of a member (0: the leader)."""
         return SimulatedKV(self, member)
 
@@ -379,7 +377,7 @@ class SimulatedKV:
     async def member_update(self, member: int, peer_urls: tuple[str, ...]) -> None:
         await self._mutate(lambda: self._server.member_update(member, peer_urls))
 
-    async def _call(self, action: Callable[[], T], *, linearizable: bool = True) -> T:
+    async def _call[T](self, action: Callable[[], T], *, linearizable: bool = True) -> T:
         """Run an idempotent call with simulated delays and faults."""
         await self._send_request(linearizable=linearizable)
         result = action()
@@ -388,7 +386,7 @@ class SimulatedKV:
             raise errors.Unavailable("simulated: cut off before the answer")
         return result
 
-    async def _mutate(self, action: Callable[[], T]) -> T:
+    async def _mutate[T](self, action: Callable[[], T]) -> T:
         await self._send_request(linearizable=True)
         server = self._server
         if server.happens(server.faults.lost_request):

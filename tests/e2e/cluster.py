@@ -80,9 +80,7 @@ class Cluster:
             return done.stdout.strip()
         return done.stdout + done.stderr
 
-    def run(
-        self, host: str, *words: str, stdin: str = ""
-    ) -> "subprocess.CompletedProcess[str]":
+    def run(self, host: str, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Run `docker` on a host and return the completed process."""
         return subprocess.run(
             ["docker", "-H", self.hosts[host]["docker_host"], *words],

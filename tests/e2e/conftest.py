@@ -120,7 +120,7 @@ def _stop_unused_clusters(
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     """Mark the shared cluster's tests before `-m` selects, and order the files after it."""
     for item in items:
         if "started_cluster" in getattr(item, "fixturenames", ()):

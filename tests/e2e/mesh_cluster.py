@@ -45,7 +45,7 @@ class MeshCluster(Cluster):
 
         asyncio.run(join())
 
-    def run_shoal(self, host: str, *words: str) -> "subprocess.CompletedProcess[str]":
+    def run_shoal(self, host: str, *words: str) -> subprocess.CompletedProcess[str]:
         """Run `shoal` on the test machine against a host."""
         return subprocess.run(
             [*self.shoal, *words],
@@ -56,7 +56,7 @@ class MeshCluster(Cluster):
             check=False,
         )
 
-    def on(self, host: str, *command: str | Path) -> "subprocess.CompletedProcess[str]":
+    def on(self, host: str, *command: str | Path) -> subprocess.CompletedProcess[str]:
         """Run a program in a host's network namespace."""
         inside = ["nsenter", f"--net=/run/netns/{self.hosts[host]['netns']}", *command]
         return subprocess.run(inside, capture_output=True, text=True, timeout=120, check=False)

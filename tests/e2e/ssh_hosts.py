@@ -93,7 +93,7 @@ class Laptop:
 
     def run(
         self, *words: str, stdin: str = "", cwd: Path | None = None, **variables: str
-    ) -> "subprocess.CompletedProcess[str]":
+    ) -> subprocess.CompletedProcess[str]:
         """Run a program without a terminal."""
         return subprocess.run(
             words,
@@ -169,7 +169,7 @@ def _write_files(plan: SandboxPlan, directory: Path, path: str) -> None:
 
 
 @contextmanager
-def _sshd(host: HostPlan, directory: Path) -> Iterator["subprocess.Popen[bytes]"]:
+def _sshd(host: HostPlan, directory: Path) -> Iterator[subprocess.Popen[bytes]]:
     if host.is_behind_nat:
         rule = f'iifname "eth0" tcp dport {FORWARDED_PORT} dnat to {host.address}:22'
         chain = f"chain forwarded {{ type nat hook prerouting priority -100; {rule}; }}"

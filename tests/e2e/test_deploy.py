@@ -28,7 +28,7 @@ class Folder:
         self.path = path
         self.host = host
 
-    def start(self, *words: str) -> "subprocess.Popen[str]":
+    def start(self, *words: str) -> subprocess.Popen[str]:
         environment = {
             "PATH": os.environ["PATH"],
             "DOCKER_HOST": self.cluster.hosts[self.host]["docker_host"],

@@ -43,7 +43,7 @@ class Shell:
         project = {"services": {key: service | settings}, "volumes": {"data": {}}}
         (self.folder / "compose.yaml").write_text(json.dumps(project))
 
-    def start(self, words: str, stdin: int) -> "subprocess.Popen[str]":
+    def start(self, words: str, stdin: int) -> subprocess.Popen[str]:
         return subprocess.Popen(
             [*self.cluster.shoal, *words.split()],
             cwd=self.folder,

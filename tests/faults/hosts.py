@@ -128,9 +128,7 @@ class Hosts(MeshCluster):
         return answer.body if answer.is_success else None
 
     @override
-    def run(
-        self, host: str, *words: str, stdin: str = ""
-    ) -> "subprocess.CompletedProcess[str]":
+    def run(self, host: str, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         done = super().run(host, *words, stdin=stdin)
         output = done.stdout + done.stderr
         self.record(host=host, docker=words, exit_code=done.returncode, output=output)

@@ -67,7 +67,7 @@ class Machine(Shell):
         self._line: subprocess.Popen[bytes] | None = None
         self._process = self._switch_on()
 
-    def _switch_on(self) -> "subprocess.Popen[bytes]":
+    def _switch_on(self) -> subprocess.Popen[bytes]:
         """Start an emulator for one boot; after a reset it would be several times slower."""
         image = self._image
         network = f"user,id=n0,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22"

@@ -89,7 +89,7 @@ class _Run:
         return result
 
 
-def _start(command: list[str], log: TextIO | None) -> "subprocess.Popen[bytes]":
+def _start(command: list[str], log: TextIO | None) -> subprocess.Popen[bytes]:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     # The simulation's traces are compared under this hash seed.
     environment = {"PYTHONHASHSEED": "0", **os.environ, "PATH": path}

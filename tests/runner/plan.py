@@ -34,7 +34,7 @@ class Step:
     def needs_sandbox(self) -> bool:
         return self.part not in ("static", "unit", "simulation")
 
-    def refined(self, arguments: Sequence[str] = (), markers: Sequence[str] = ()) -> "Step":
+    def refined(self, arguments: Sequence[str] = (), markers: Sequence[str] = ()) -> Step:
         """Add arguments and markers, if this step runs pytest."""
         if not self.is_pytest:
             return self

@@ -58,7 +58,7 @@ _USERS = "git:*:0:0::/:/bin/sh\nsshd:*:65534:65534::/run/sshd:/bin/false\n"
 class Repository:
     """A bare repository on the server, and a clone in `work` that pushes to it."""
 
-    def __init__(self, server: "GitServer", name: str) -> None:
+    def __init__(self, server: GitServer, name: str) -> None:
         self.bare, self.work = server.root / f"{name}.git", server.place / "clones" / name
         self.ssh_url = f"ssh://git@{server.address}:{server.ssh_port}/{name}.git"
         self.https_url = f"https://{server.address}:{server.https_port}/{name}.git"

@@ -135,5 +135,5 @@ class Knot:
     def _is_up(self) -> bool:
         try:
             return bool(self.ask(ZONE, "SOA"))
-        except (OSError, dns.exception.DNSException):
+        except OSError, dns.exception.DNSException:
             return False

@@ -174,7 +174,7 @@ class Host:
         size: Resources,
         network: Network,
         plan: Callable[[AssignedTask], Behaviour],
-        witness: "HostWitness",
+        witness: HostWitness,
         rng: random.Random,
         group: asyncio.TaskGroup,
         worker: type[Worker] = Worker,

@@ -11,7 +11,7 @@ import random
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from msgspec import Struct
 
@@ -29,7 +29,6 @@ AgentMessage = dispatcher_pb2.AgentMessage
 ManagerMessage = dispatcher_pb2.ManagerMessage
 Write = Callable[[ManagerMessage], Awaitable[None]]
 Serve = Callable[[NodeID, AsyncIterator[AgentMessage], Write], Awaitable[None]]
-M = TypeVar("M", AgentMessage, ManagerMessage)
 
 
 class LinkFaults(Struct):
@@ -56,10 +55,10 @@ class _End(Struct, frozen=True):
     why: ClusterError
 
 
-class Pipe(Generic[M]):
+class Pipe[M: (AgentMessage, ManagerMessage)]:
     """One direction of a stream. It is closed once its end has arrived."""
 
-    def __init__(self, network: "Network", origin: str, target: str) -> None:
+    def __init__(self, network: Network, origin: str, target: str) -> None:
         self._network = network
         self._origin = origin
         self._target = target
@@ -124,7 +123,7 @@ def _repeatable(item: AgentMessage | ManagerMessage) -> bool:
 class Stream:
     """A session's stream: the agent's `MessageStream`, and the manager's side."""
 
-    def __init__(self, network: "Network", node: NodeID, address: str) -> None:
+    def __init__(self, network: Network, node: NodeID, address: str) -> None:
         self.node = node
         self.address = address
         self.up: Pipe[AgentMessage] = Pipe(network, node, address)

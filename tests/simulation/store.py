@@ -37,7 +37,7 @@ class WitnessedEtcd(SimulatedEtcd):
         found = self.state.range(key).kvs
         return found[0].lease if found else 0
 
-    def client_of(self, manager: str) -> "ManagersKV":
+    def client_of(self, manager: str) -> ManagersKV:
         return ManagersKV(self, manager)
 
 

@@ -3,7 +3,6 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 import msgspec
 
@@ -51,7 +50,6 @@ from tests.simulation.managers import Manager
 from tests.simulation.truth import Truth
 
 SECOND = 1_000_000_000
-T = TypeVar("T")
 GOOD = ("good", "slow")
 BAD = ("crash", "reject", "badstart", "once", "flaky")
 CALL_SECONDS = 30.0
@@ -359,7 +357,7 @@ class User:
                 )
         return spec
 
-    def _some(self, items: Iterable[T], share: float) -> list[T]:
+    def _some[T](self, items: Iterable[T], share: float) -> list[T]:
         """Return one random item with probability `share`, otherwise none."""
         found = list(items)
         return [self._rng.choice(found)] if found and self._rng.random() < share else []

@@ -10,11 +10,10 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Coroutine
 from datetime import datetime, timedelta
-from typing import Any, TypeVar, override
+from typing import Any, override
 
 from shoal.model.objects import EPOCH
 
-T = TypeVar("T")
 Dial = Callable[[asyncio.Protocol, str, int], Awaitable[asyncio.Transport]]
 
 BEGIN = EPOCH + timedelta(days=20000)
@@ -28,7 +27,7 @@ MOST_TURNS = 30_000
 class _Selector:
     """Lets time pass where an event loop normally waits for I/O."""
 
-    def __init__(self, loop: "VirtualLoop") -> None:
+    def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
         self._still = 0
 
@@ -47,7 +46,7 @@ class _Selector:
         return []
 
 
-class _NumberedTask(asyncio.Task[T]):
+class _NumberedTask[T](asyncio.Task[T]):
     """A task with the same hash in every process."""
 
     numbers = itertools.count()
@@ -81,7 +80,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._now += seconds
 
     @override
-    def run_in_executor(  # type: ignore[override]
+    def run_in_executor[T](  # type: ignore[override]
         self, executor: object, func: Callable[..., T], *args: Any
     ) -> asyncio.Future[T]:
         del executor
@@ -106,7 +105,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         """Do nothing, because the loop never sleeps."""
 
 
-def _make_task(
+def _make_task[T](
     loop: asyncio.AbstractEventLoop, coro: Coroutine[Any, Any, T], **kwargs: Any
 ) -> _NumberedTask[T]:
     return _NumberedTask(coro, loop=loop, **kwargs)
@@ -118,7 +117,7 @@ def virtual_runner() -> asyncio.Runner:
     return asyncio.Runner(loop_factory=VirtualLoop)
 
 
-def run_virtually(main: Coroutine[Any, Any, T]) -> T:
+def run_virtually[T](main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion in virtual time."""
     with virtual_runner() as runner:
         return runner.run(main)

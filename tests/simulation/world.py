@@ -8,7 +8,6 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TypeVar
 
 from msgspec import Struct
 
@@ -394,9 +393,6 @@ class World:
         )
 
 
-W = TypeVar("W", bound=World)
-
-
 class _Over(Exception):
     """Ends the TaskGroup of the simulation."""
 
@@ -420,12 +416,12 @@ def simulate(
     return History(seed, tuple(world.trace), tuple(world.truth.violations))
 
 
-def run_world(make: Callable[[asyncio.TaskGroup], W]) -> W:
+def run_world[W: World](make: Callable[[asyncio.TaskGroup], W]) -> W:
     """Create a world and run it in virtual time."""
     return run_virtually(_run_world(make))
 
 
-async def _run_world(make: Callable[[asyncio.TaskGroup], W]) -> W:
+async def _run_world[W: World](make: Callable[[asyncio.TaskGroup], W]) -> W:
     world: W | None = None
     try:
         async with asyncio.TaskGroup() as group:

@@ -89,7 +89,7 @@ class Shell(ABC):
 class ScratchSystem(Shell):
     """A running system; `pid` is its init process."""
 
-    def __init__(self, pid: int, group: Path, holder: "subprocess.Popen[bytes]") -> None:
+    def __init__(self, pid: int, group: Path, holder: subprocess.Popen[bytes]) -> None:
         self.pid = pid
         self._holder = holder
         self._group = group

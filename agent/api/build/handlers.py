@@ -8,7 +8,7 @@ import base64
 from collections.abc import AsyncIterable, Coroutine, Mapping
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from aiohttp import web
 
@@ -29,7 +29,6 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.api.routes import docker_routes
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument
 
-T = TypeVar("T")
 _RED, _PLAIN = "\x1b[91m", "\x1b[0m"
 _CHUNK = 1 << 18
 
@@ -47,7 +46,7 @@ class BuildProgress:
         self._pending: list[Mapping[str, Any]] = []
         self.stream: Stream | None = None
 
-    def for_stage(self) -> "BuildProgress":
+    def for_stage(self) -> BuildProgress:
         """Return `self`: stages build sequentially, so they share one reporter."""
         return self
 
@@ -178,7 +177,7 @@ class BuildHandlers:
             building.cancel()
         return call.empty(200)
 
-    async def _run_cancellable(self, identity: str, building: Coroutine[Any, Any, T]) -> T:
+    async def _run_cancellable[T](self, identity: str, building: Coroutine[Any, Any, T]) -> T:
         """Run a build that another request may cancel."""
         if not identity:
             return await building
@@ -202,7 +201,7 @@ class BuildHandlers:
         return await context.receive(archive, work, dockerfile)
 
 
-async def _result_or_error(building: Coroutine[Any, Any, T]) -> T | ClusterError:
+async def _result_or_error[T](building: Coroutine[Any, Any, T]) -> T | ClusterError:
     """Return a build's error instead of raising it, which would cancel the task group."""
     try:
         return await building

@@ -1,7 +1,6 @@
 """Parses the query and headers of `POST /build`."""
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -15,7 +14,6 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.json_names import fold_keys
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auths
 
-T = TypeVar("T")
 BUILDKIT = "2"
 _VERSIONS = ("", "1", BUILDKIT)
 
@@ -110,7 +108,7 @@ def _host(call: Call) -> HostConfig:
     )
 
 
-def _json_parameter(call: Call, name: str, kind: type[T]) -> T | None:
+def _json_parameter[T](call: Call, name: str, kind: type[T]) -> T | None:
     """Parse a JSON parameter; None if it is missing."""
     text = call.text(name)
     if not text:

@@ -35,7 +35,7 @@ def address_state(address: str) -> AddressState:
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:
             probe.bind((address, 0))
-    except (OSError, UnicodeError, TypeError):  # the last two for an odd IPv6 scope
+    except OSError, UnicodeError, TypeError:  # the last two for an odd IPv6 scope
         return AddressState.MISSING
     is_own = is_own_address(address) and (family == socket.AF_INET or _is_source(address))
     return AddressState.OWN if is_own else AddressState.BINDABLE

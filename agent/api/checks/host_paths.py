@@ -66,7 +66,7 @@ async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathS
             is_on_network=lack.share.is_on_network,
             missing_share=str(lack.share.point),
         )
-    except (TimeoutError, Unavailable):
+    except TimeoutError, Unavailable:
         return PathState(kind=PathKind.UNKNOWN, error="its file system does not respond")
     except OSError as error:
         return PathState(kind=PathKind.UNKNOWN, error=error.strerror or str(error))
@@ -76,7 +76,7 @@ def local_path_state(path: Path) -> PathState:
     """Inspect a path outside remote mounts. Blocking."""
     try:
         mode = path.stat().st_mode
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return PathState(kind=PathKind.MISSING, error=_why_not_creatable(path))
     if stat.S_ISDIR(mode):
         with os.scandir(path) as entries:

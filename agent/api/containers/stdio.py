@@ -110,7 +110,7 @@ async def _input(
     client: Client,
     attachment: Attachment,
     options: AttachOptions,
-    output: "asyncio.Task[bool]",
+    output: asyncio.Task[bool],
 ) -> None:
     keys = options.detach_keys if options.terminal else b""
     pending = b""
@@ -124,7 +124,7 @@ async def _input(
             pending = _partial_keys(data, keys)
             await attachment.write(data[: len(data) - len(pending)])
         await attachment.close_stdin()
-    except (ClusterError, OSError):
+    except ClusterError, OSError:
         return  # stdin is closed; output continues
 
 

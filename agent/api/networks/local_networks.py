@@ -94,7 +94,7 @@ class LocalNetworks:
             if pruning.matches(network.spec.labels, network.created_at):
                 try:
                     await self._networks.remove(network.id)
-                except (PermissionDenied, NotFound):
+                except PermissionDenied, NotFound:
                     continue  # a container has just joined it, or another client removed it
                 removed.append(network.name)
         self._networks.publish_prune()

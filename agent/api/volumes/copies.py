@@ -1,7 +1,6 @@
 """`/shoal/copies`: the calls of a replicated volume's primary to the node of its other copy."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from aiohttp import web
 
@@ -21,8 +20,6 @@ from shoal.common.pki.tls import peer_of_transport
 from shoal.model.api.routes import copy_routes
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import NodeID
-
-R = TypeVar("R", bound=PeerRequest)
 
 
 class VolumeCopyHandlers:
@@ -64,7 +61,7 @@ class VolumeCopyHandlers:
         await peer.seal(request)
         return call.empty()
 
-    async def _read(self, call: Call, kind: type[R]) -> tuple[Peer, R]:
+    async def _read[R: PeerRequest](self, call: Call, kind: type[R]) -> tuple[Peer, R]:
         transport = call.request.transport
         if transport is None or transport.get_extra_info("ssl_object") is None:
             raise PermissionDenied("only the node of a volume's primary may call its copy")

@@ -93,7 +93,7 @@ def was_written(volume: Path, database: DataDirectory, since_ns: int) -> bool:
                 stats = (os.lstat(name, dir_fd=directory) for name in (*directories, *files))
                 if any(found.st_ctime_ns >= since_ns for found in stats):
                     return True
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
     return False
 
@@ -151,7 +151,7 @@ def _holds(directory: int, name: str, own: OwnFiles) -> bool:
     try:
         with _opened(directory, name) as child:
             names = os.listdir(child)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return False
     return any(matches(found, own.contents) for found in names)
 

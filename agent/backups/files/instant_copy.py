@@ -92,7 +92,7 @@ class InstantCopy:
                             pending.append(inner)
                         elif not self._is_current(copy, inner, directory):
                             copy.unlink()
-            except (FileNotFoundError, NotADirectoryError):
+            except FileNotFoundError, NotADirectoryError:
                 remove(copies)
 
     def _is_current(self, copy: Path, path: str, directory: int) -> bool:

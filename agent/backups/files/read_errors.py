@@ -69,7 +69,7 @@ class ReadErrors:
             return cause
         try:
             return "" if await in_watched_thread(self._was_replaced, path) else cause
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return ""
         except OSError as error:
             return (error.strerror or cause).lower()

@@ -37,7 +37,7 @@ class RepositoryTunnels:
         self._waiting = WeakValueDictionary[str, asyncio.Queue[Streams]]()
 
     @asynccontextmanager
-    async def restic(self, access: RepositoryAccess) -> AsyncIterator["Restic"]:
+    async def restic(self, access: RepositoryAccess) -> AsyncIterator[Restic]:
         """Yield restic for the repository that a manager has granted."""
         from shoal.common.backup.restic import Restic, loopback_url
 

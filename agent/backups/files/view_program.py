@@ -65,7 +65,7 @@ def _keep(original: str, placeholder: str) -> int | None:
             return os.fstat(clone).st_ino
         finally:
             os.close(clone)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         (os.rmdir if os.path.isdir(placeholder) else os.unlink)(placeholder)
         return None
 

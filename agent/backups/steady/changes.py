@@ -88,7 +88,7 @@ class ChangeWatch:
         self.active = {path: status for _, _, path, status in newest}
         self._mapped = open_files.mapped
 
-    def from_now(self, files: Mapping[str, os.stat_result]) -> "ChangeWatch":
+    def from_now(self, files: Mapping[str, os.stat_result]) -> ChangeWatch:
         """Return a new watch, whose `active` files are the newest of these."""
         later = ChangeWatch(self._volume, self._skips, self._stop)
         newest = heapq.nlargest(_MAX_WATCHED, files, key=lambda path: files[path].st_ctime_ns)

@@ -75,5 +75,5 @@ def _read(volume: Path, path: str, name: str) -> bytes:
             flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
             with open(os.open(name, flags, dir_fd=directory), "rb") as file:
                 return file.read(_CONTROL_BYTES)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return b""

@@ -204,7 +204,7 @@ def read_text(root: Path, name: str) -> str | None:
     """Return a file's text, or None if there is no such file."""
     try:
         descriptor = open_inside(root, f"/{name}", os.O_RDONLY | os.O_NONBLOCK)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise InvalidArgument(f"{name} cannot be read: {error.strerror}") from error

@@ -261,7 +261,7 @@ def is_archive(root: Path, source: Source) -> bool:
         else:
             is_plain = True
         tarfile.TarInfo.frombuf(head[:_BLOCK], "utf-8", "surrogateescape")
-    except (tarfile.TarError, zlib.error, lzma.LZMAError, OSError, EOFError, ValueError):
+    except tarfile.TarError, zlib.error, lzma.LZMAError, OSError, EOFError, ValueError:
         return False
     if is_plain and size % _BLOCK:
         raise InvalidArgument(f"ADD failed: {source.path} is an archive that was cut off")

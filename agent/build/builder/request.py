@@ -93,7 +93,7 @@ class BuildOutput(Protocol):
     Implemented in `agent.api.build.handlers` (classic builder) and `agent.build.buildkit`.
     """
 
-    def for_stage(self) -> "BuildOutput":
+    def for_stage(self) -> BuildOutput:
         """Return the output for one stage, whose steps may run concurrently with others."""
         ...
 

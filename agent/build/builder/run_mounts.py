@@ -81,7 +81,7 @@ class RunMounts:
         self._namespace = namespace
 
     @asynccontextmanager
-    async def open(self, options: RunOptions) -> AsyncIterator["OpenMounts"]:
+    async def open(self, options: RunOptions) -> AsyncIterator[OpenMounts]:
         """Resolve the mounts' sources, which is enough for a build cache lookup."""
         async with AsyncExitStack() as stack:
             found = [await self._open(mount, stack) for mount in options.mounts]
@@ -158,7 +158,7 @@ class OpenMounts:
                 mounts = await asyncio.to_thread(with_real_targets, mounted.root, result.mounts)
             yield msgspec.structs.replace(result, mounts=mounts)
 
-    async def _make(self, opened: _OpenMount, made: "_Made") -> None:
+    async def _make(self, opened: _OpenMount, made: _Made) -> None:
         mount = opened.mount
         if mount.type == "bind" and opened.origin is not None:
             mountpoint = self._files.new_directory()
@@ -183,7 +183,7 @@ class OpenMounts:
         parts = (self._namespace, mount.id, opened.digest, *map(str, owner))
         return msgspec.json.encode(parts).decode()
 
-    async def _mount_cache(self, opened: _OpenMount, made: "_Made") -> None:
+    async def _mount_cache(self, opened: _OpenMount, made: _Made) -> None:
         mount, key = opened.mount, self._cache_key(opened)
         if key not in made.caches:  # a command may mount the same cache twice
             description = f"cached mount {mount.target}"
@@ -194,7 +194,7 @@ class OpenMounts:
             made.caches[key] = await made.stack.enter_async_context(using)
         made.bind(mount, made.caches[key])
 
-    async def _provide_secret(self, mount: RunMount, made: "_Made") -> None:
+    async def _provide_secret(self, mount: RunMount, made: _Made) -> None:
         try:
             value = await self._client.secret(mount.id)
         except NotFound as error:
@@ -216,7 +216,7 @@ class OpenMounts:
             await asyncio.to_thread(_set_owner, file, mount, _SECRET_MODE)
             made.bind(mount, file)
 
-    async def _forward_agent(self, mount: RunMount, made: "_Made") -> None:
+    async def _forward_agent(self, mount: RunMount, made: _Made) -> None:
         try:
             await self._client.check_ssh_agent(mount.id)
         except NotFound as error:

@@ -10,7 +10,7 @@ import tarfile
 from collections.abc import AsyncIterable, AsyncIterator, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import IO, Any
 
 import grpc
 
@@ -20,7 +20,6 @@ from shoal.common.cluster.rpc import from_status
 from shoal.model.errors import Internal, InvalidArgument, Unavailable
 from shoal.model.formats import go_file_mode
 
-T = TypeVar("T")
 _METHOD = "/moby.filesync.v1.FileSend/DiffCopy"
 _OUTPUT = "buildkit-attachable-exporter-id"
 _ALL_AT_ONCE = ("buildkit-exporter-multi-platform", "1")
@@ -134,7 +133,7 @@ async def _errors_of(call: Any) -> AsyncIterator[None]:
         raise from_status(ended) from error
 
 
-def _result(finished: Coroutine[Any, Any, T]) -> T:
+def _result[T](finished: Coroutine[Any, Any, T]) -> T:
     """Return the result of a coroutine that completes without waiting."""
     try:
         finished.send(None)

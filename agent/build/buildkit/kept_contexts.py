@@ -104,7 +104,7 @@ async def _has_changed(root: Path, listing: Path) -> bool:
 def _read_listing(file: Path) -> list[ListedFile]:
     try:
         listing = read_checked(file, msgspec.msgpack.Decoder(_Listing).decode)
-    except (FileNotFoundError, DamagedFile):
+    except FileNotFoundError, DamagedFile:
         return []
     return listing.files if listing.boot == boot_id() else []
 

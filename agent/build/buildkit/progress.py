@@ -74,7 +74,7 @@ class BuildProgress:
         self._vertex: Any = None
         self._lines = (0, 0)
 
-    def for_stage(self) -> "BuildProgress":
+    def for_stage(self) -> BuildProgress:
         return BuildProgress(self._stream)
 
     def start(self, name: str) -> None:

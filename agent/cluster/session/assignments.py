@@ -5,16 +5,12 @@ The counterpart of `manager.dispatcher.assignments.builder`. Used by
 """
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
 from shoal.model.assignment import Assignments, Difference, MeshPart, Payload
 
 NOTHING = Assignments()
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 def merge(before: Assignments, difference: Difference, *, complete: bool) -> Assignments:
@@ -68,7 +64,7 @@ def _by_id(payloads: Iterable[Payload]) -> dict[str, Payload]:
     return {payload.id: payload for payload in payloads}
 
 
-def _merged(old: Mapping[K, V], new: Mapping[K, V], gone: Sequence[K]) -> Mapping[K, V]:
+def _merged[K, V](old: Mapping[K, V], new: Mapping[K, V], gone: Sequence[K]) -> Mapping[K, V]:
     if not new and not gone:
         return old  # the same object, so that comparing it later is cheap
     left = {**old, **new}

@@ -16,7 +16,7 @@ import structlog
 from msgspec.structs import replace
 from yarl import URL
 
-from agent.cluster.manager_calls import Request, Response, ask_in_turn
+from agent.cluster.manager_calls import ask_in_turn
 from agent.cluster.reachable_hosts import ReachableHosts
 from agent.images.image import Image, Origin, Progress, RemoteDescriptor
 from agent.images.on_disk.suspects import Suspect
@@ -336,9 +336,9 @@ class NodeImages:
         request = images_pb2.FindImageRequest(image=name, needs_relay=needs_relay)
         return await self._ask(lambda stub: stub.Find, request)
 
-    async def _ask(
+    async def _ask[Request, Response](
         self,
-        method: "Callable[[images_pb2_grpc.ImagesAsyncStub], UnaryMethod[Request, Response]]",
+        method: Callable[[images_pb2_grpc.ImagesAsyncStub], UnaryMethod[Request, Response]],
         request: Request,
     ) -> Response:
         """Call the managers' `Images` service."""

@@ -4,7 +4,6 @@ import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 import structlog
 
@@ -29,7 +28,6 @@ from shoal.model.volumes.option_changes import bound_path
 
 _log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
 
 _COMPOSE_LABELS = ("com.docker.compose.project", "com.docker.compose.service")
 
@@ -136,7 +134,7 @@ class DockerenvChoice:
                 sources.append(bound_path(self._volumes.get(mount.name).options))
         return data_paths(sources)
 
-    async def _on_files(self, name: str, work: Callable[[], T]) -> T:
+    async def _on_files[T](self, name: str, work: Callable[[], T]) -> T:
         if not self._volumes.is_replicated(name):
             return await self._volumes.on_files(name, work)
         async with self._replicated.using(name), answering(name):

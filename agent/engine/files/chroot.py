@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -26,9 +26,6 @@ class Outcome(msgspec.Struct):
 
     error: str = ""
     message: str = ""
-
-
-OutcomeT = TypeVar("OutcomeT", bound=Outcome)
 
 
 async def run(program: Path, request: Mapping[str, Any], *, stdin: int) -> None:
@@ -62,7 +59,9 @@ async def start(
         yield process
 
 
-def parse_outcome(stderr: bytes, outcome_type: type[OutcomeT], program: str) -> OutcomeT:
+def parse_outcome[OutcomeT: Outcome](
+    stderr: bytes, outcome_type: type[OutcomeT], program: str
+) -> OutcomeT:
     """Return the outcome in the last line of a program's stderr.
 
     Raises:

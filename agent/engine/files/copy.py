@@ -421,7 +421,7 @@ async def _feed(
             child.stdin.write(data)
             async with mount_deadline(remote):
                 await child.stdin.drain()
-    except (BrokenPipeError, ConnectionResetError):
+    except BrokenPipeError, ConnectionResetError:
         return  # the program exited early, and reports why on stderr
     finally:
         child.stdin.close()

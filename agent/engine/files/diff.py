@@ -97,7 +97,7 @@ def _is_in_image(layers: Sequence[Path], path_in_layer: str) -> bool:
     for layer in layers:
         try:
             found = os.lstat(layer / path_in_layer)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             if _is_hidden(layer, path_in_layer):
                 return False
             continue
@@ -113,7 +113,7 @@ def _is_hidden(layer: Path, path_in_layer: str) -> bool:
         path = layer / parent
         try:
             found = os.lstat(path)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         if not stat.S_ISDIR(found.st_mode):
             return True

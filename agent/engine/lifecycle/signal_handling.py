@@ -35,7 +35,7 @@ def handles_signal(pid: int, signum: int, *, is_init: bool) -> bool:
             children = Path(f"/proc/{pid}/task/{pid}/children").read_bytes().split()
             pid = int(children[0]) if children else pid
         status = Path(f"/proc/{pid}/status").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return True
     masks = (
         int(line.split()[1], 16)

@@ -40,7 +40,7 @@ async def wait_for_last_data(container: Container) -> None:
 
 
 async def exits_within(
-    container: Container, ended: "asyncio.Future[int]", seconds: float
+    container: Container, ended: asyncio.Future[int], seconds: float
 ) -> bool:
     """Wait out a grace period, which may be infinite; return whether the container exited."""
     container.overdue = None
@@ -53,7 +53,7 @@ async def exits_within(
     return True
 
 
-async def wait_for_kill(container: Container, ended: "asyncio.Future[int]") -> None:
+async def wait_for_kill(container: Container, ended: asyncio.Future[int]) -> None:
     try:
         async with awake_timeout(_KILL_SECONDS):
             await asyncio.shield(ended)

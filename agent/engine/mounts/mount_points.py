@@ -7,7 +7,6 @@ import os
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -23,8 +22,6 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import InvalidArgument, NotFound
-
-T = TypeVar("T")
 
 
 class MountPoints:
@@ -231,7 +228,7 @@ def _with_adopted(requested: RequestedMount, adopted: Mapping[str, str]) -> Requ
     return replace(requested, name=adopted.get(requested.destination, ""))
 
 
-async def _in_thread(work: Callable[[], T]) -> T:
+async def _in_thread[T](work: Callable[[], T]) -> T:
     """Run `work` in a dedicated thread: a directory may be on an unresponsive disk."""
     return await uninterrupted(run_in_dedicated_thread(work))
 

@@ -89,7 +89,7 @@ class EngineControllers:
         self._credentials = credentials
         self._secrets_and_configs = secrets_and_configs
 
-    def make(self, task: AssignedTask) -> "EngineController":
+    def make(self, task: AssignedTask) -> EngineController:
         return EngineController(
             self._engine,
             self._images,

@@ -18,7 +18,7 @@ def database_listens(pid: int) -> bool:
         return True
     try:
         return listens_only_locally(pid) and not _runs_script(pid)
-    except (FileNotFoundError, ProcessLookupError):  # a process has just exited
+    except FileNotFoundError, ProcessLookupError:  # a process has just exited
         return False
 
 

@@ -27,7 +27,7 @@ class ImageFailures:
         """Count an error of the block, and add known damage to its message."""
         try:
             yield
-        except (OwnerEnded, Unavailable):
+        except OwnerEnded, Unavailable:
             raise
         except ClusterError as error:
             failure = error if isinstance(error, RuntimeFailure) else RuntimeFailure(str(error))

@@ -111,7 +111,7 @@ async def _last_output(execs: Execs, exec_id: str) -> str:
 def _read(file: Path, run: datetime | None) -> _Progress:
     try:
         progress = msgspec.json.decode(file.read_bytes(), type=_Progress)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return _Progress(run)
     return progress if progress.run == run else _Progress(run)
 

@@ -156,7 +156,7 @@ class BlobStore:
         if not (yield from self.check(digest)) or links is not None:
             raise LostBlob(self.path(digest))
 
-    async def checked_chunks(self, digest: str) -> AsyncGenerator[bytes, None]:
+    async def checked_chunks(self, digest: str) -> AsyncGenerator[bytes]:
         """Yield a blob. If it is damaged, raise LostBlob in place of the last chunk."""
         found, held = hashlib.sha256(), b""
 

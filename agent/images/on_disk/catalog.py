@@ -92,7 +92,7 @@ class Catalog:
     def __init__(self, records: Mapping[str, ImageRecord]) -> None:
         self.records = records
 
-    def with_record(self, record: ImageRecord) -> "Catalog":
+    def with_record(self, record: ImageRecord) -> Catalog:
         """Return a copy with `record` added, taking its names from any other images."""
         taken = {*record.tags, *record.digests}
         others = {
@@ -102,7 +102,7 @@ class Catalog:
         }
         return Catalog({**others, record.id: record})
 
-    def without(self, *image_ids: str) -> "Catalog":
+    def without(self, *image_ids: str) -> Catalog:
         records = dict(self.records)
         for image_id in image_ids:
             records.pop(image_id, None)
@@ -115,7 +115,7 @@ class Catalog:
         """Whether this image is the parent or a build stage of another image."""
         return any(image_id in record.built_from for record in self.records.values())
 
-    def with_stages(self, image_id: str, stages: Iterable[str]) -> "Catalog":
+    def with_stages(self, image_id: str, stages: Iterable[str]) -> Catalog:
         """Return the catalog with an image's build stages recorded."""
         record = self.records.get(image_id)
         if record is None:

@@ -73,7 +73,7 @@ class DiskUsage:
         """Return the bytes that deleting all other images and steps would free."""
         return self._bytes(self._sizes.keys() - self._parts_of(kept))
 
-    def freed(self, deleted: Collection[str], later: "DiskUsage") -> int:
+    def freed(self, deleted: Collection[str], later: DiskUsage) -> int:
         """Return the bytes of these images that are gone at a later moment."""
         gone = self._parts_of(self._images.keys() & deleted)
         return self._bytes(gone - later._sizes.keys())

@@ -5,20 +5,18 @@ import hashlib
 import os
 from collections.abc import Generator
 from contextlib import closing
-from typing import TypeVar
 
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import monotonic
 
-T = TypeVar("T")
-Steps = Generator[None, None, T]
+type Steps[T] = Generator[None, None, T]
 """Blocking work that yields wherever it can be interrupted, and returns a `T`."""
 
 _THREAD_SECONDS = 0.1
 _CHUNK = 1 << 20
 
 
-async def run_steps(steps: Steps[T]) -> T:
+async def run_steps[T](steps: Steps[T]) -> T:
     """Run the steps in threads, and return their result."""
     results: list[T] = []
 
@@ -36,7 +34,7 @@ async def run_steps(steps: Steps[T]) -> T:
     return results[0]
 
 
-def run_blocking(steps: Steps[T]) -> T:
+def run_blocking[T](steps: Steps[T]) -> T:
     """Run the steps in this thread, and return their result."""
     while True:
         try:

@@ -111,7 +111,7 @@ class Puller:
         auth: RegistryAuth | None,
         on_progress: OnProgress = lambda _: None,
         peers: Peers = NO_PEERS,
-    ) -> AsyncIterator["Pull"]:
+    ) -> AsyncIterator[Pull]:
         """Connect to the registry. Its errors are raised with Docker's messages.
 
         `peers` are tried first; a mutable name must then include a digest.

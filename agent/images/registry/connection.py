@@ -12,7 +12,7 @@ import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from http import HTTPStatus
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import msgspec
@@ -50,7 +50,6 @@ _ERROR_BODY_LIMIT = 1 << 20
 _RATE_LIMITED = (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
 _HEADERS = {"User-Agent": f"shoal/{__version__}", "Accept-Encoding": "identity"}
 
-T = TypeVar("T")
 
 OnWait = Callable[[float], None]
 """Called with the delay in seconds just before waiting out a rate limit."""
@@ -138,7 +137,7 @@ class Connection:
         finally:
             response.release()
 
-    async def retrying(self, operation: Callable[[], Awaitable[T]]) -> T:
+    async def retrying[T](self, operation: Callable[[], Awaitable[T]]) -> T:
         """Run an idempotent operation, retrying after a 5xx or a broken connection.
 
         A failure to connect is not retried, and neither are requests to cluster nodes.
@@ -153,7 +152,7 @@ class Connection:
                 await asyncio.sleep(delay)
         return await operation()
 
-    def with_scope(self, scope: str) -> "Connection":
+    def with_scope(self, scope: str) -> Connection:
         """Return a connection whose tokens also cover another scope."""
         return Connection(
             self._session,
@@ -428,7 +427,7 @@ async def _error_of(
 ) -> RegistryError:
     try:
         body = await http_client.read_small_body(response, _ERROR_BODY_LIMIT)
-    except (aiohttp.ClientError, TimeoutError):
+    except aiohttp.ClientError, TimeoutError:
         body = b""
     finally:
         response.release()

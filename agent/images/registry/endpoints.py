@@ -131,7 +131,7 @@ async def _is_insecure(host: str, insecure: Sequence[str]) -> bool:
         found = await asyncio.get_running_loop().getaddrinfo(
             name, None, type=socket.SOCK_STREAM
         )
-    except (OSError, UnicodeError):  # behind a proxy, this host may not resolve the name
+    except OSError, UnicodeError:  # behind a proxy, this host may not resolve the name
         return False
     addresses = [ip_address(str(place[0]).partition("%")[0]) for *_, place in found]
     return any(address in network for address in addresses for network in networks)

@@ -213,7 +213,7 @@ def _reason(status: int, body: bytes) -> tuple[str, str]:
         document: Any = msgspec.json.decode(body)
         first = document["errors"][0]
         code, message = str(first["code"]), str(first.get("message") or "")
-    except (msgspec.DecodeError, UnicodeDecodeError, LookupError, TypeError, AttributeError):
+    except msgspec.DecodeError, UnicodeDecodeError, LookupError, TypeError, AttributeError:
         text = _one_line(body.decode(errors="replace"))
         return "", f"unexpected status {status}" + (f": {text}" if text else "")
     words = code.lower().replace("_", " ")

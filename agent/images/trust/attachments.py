@@ -8,7 +8,6 @@ embed their content (`data`), so one request is enough.
 
 import re
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -24,8 +23,6 @@ _ANNOTATION = "dev.cosignproject.cosign/signature"
 _PREDICATE = "dev.sigstore.bundle.predicateType"
 _EMPTY_CONFIG = b"{}"
 _MAX_SIGNATURES = 100
-
-T = TypeVar("T")
 
 
 class _Layer(msgspec.Struct, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
@@ -112,7 +109,7 @@ async def read_referring(repository: Repository, digest: str) -> tuple[Signature
     return await _read_all(repository, layers)
 
 
-def _decode(content: bytes, model: type[T], digest: str) -> T:
+def _decode[T](content: bytes, model: type[T], digest: str) -> T:
     try:
         return msgspec.json.decode(content, type=model)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

@@ -89,7 +89,7 @@ class ImageTrust:
         reference: Reference,
         image_id: str,
         digests: Sequence[str],
-        sources: Sequence[AsyncGenerator[Signatures, None]],
+        sources: Sequence[AsyncGenerator[Signatures]],
     ) -> Evidence:
         """Check an image being pulled against the policy; return its signatures.
 

@@ -58,7 +58,7 @@ class PullCheck:
         """Save the signatures of a newly stored image."""
         await asyncio.to_thread(self._trust.keep, image_id, evidence)
 
-    async def _attachments(self, digests: Sequence[str]) -> AsyncGenerator[Signatures, None]:
+    async def _attachments(self, digests: Sequence[str]) -> AsyncGenerator[Signatures]:
         """Yield the image's `cosign` signatures, and those stored on other hosts."""
         try:
             for digest in digests:
@@ -77,8 +77,6 @@ class PullCheck:
         for signatures in more:
             yield signatures
 
-    async def _simple_signatures(
-        self, digests: Sequence[str]
-    ) -> AsyncGenerator[Signatures, None]:
+    async def _simple_signatures(self, digests: Sequence[str]) -> AsyncGenerator[Signatures]:
         for digest in digests:
             yield await read_lookaside(self._lookaside, self._reference, digest)

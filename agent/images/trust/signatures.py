@@ -43,7 +43,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     digests: tuple[str, ...] = ()
     signatures: tuple[Signature, ...] = ()
 
-    def __add__(self, other: "Evidence") -> "Evidence":
+    def __add__(self, other: Evidence) -> Evidence:
         return Evidence(
             digests=tuple(dict.fromkeys((*self.digests, *other.digests))),
             signatures=tuple(dict.fromkeys((*self.signatures, *other.signatures))),

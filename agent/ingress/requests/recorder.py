@@ -140,6 +140,6 @@ async def _open(traefik: TraefikProcess) -> AccessLogBuffer | None:
     while not traefik.has_exited:
         try:
             return AccessLogBuffer(traefik.access_log)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             await wait_for_event(traefik.changed, _PAUSE_SECONDS)
     return None

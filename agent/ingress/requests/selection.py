@@ -134,7 +134,7 @@ class RequestSelection:
             self._has_gap |= start > 0
             try:
                 yield _decode(line[start:])
-            except (msgspec.DecodeError, UnicodeError):
+            except msgspec.DecodeError, UnicodeError:
                 self._has_gap = True
 
     def _logs_with_gap(self, now: float) -> list[LogKey]:

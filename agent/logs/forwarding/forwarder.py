@@ -71,7 +71,7 @@ class SavedPosition:
         self._saving: asyncio.TimerHandle | None = None
         try:
             self._position = read_json(self._file, Position)
-        except (FileNotFoundError, DamagedFile):  # then lines are sent twice, but none is lost
+        except FileNotFoundError, DamagedFile:  # then lines are sent twice, but none is lost
             self._position = Position()
         before = msgspec.structs.replace(self._position)
         self.was_sent = before.is_sent

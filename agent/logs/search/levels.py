@@ -171,7 +171,7 @@ def _plain_level(head: str) -> Level:
 def _json_level(text: str) -> Level:
     try:
         fields = {key.lower(): value for key, value in msgspec.json.decode(text).items()}
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return ""
     if isinstance(nested := fields.get("log"), dict):
         fields.setdefault("log.level", nested.get("level"))

@@ -101,7 +101,7 @@ def _rows(pid: int, table: str) -> list[list[str]]:
     try:
         text = Path(f"/proc/{pid}/net/{table}").read_text(errors="replace")
     # the process has exited, or there is no IPv6
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return []
     return [row for row in map(str.split, text.splitlines()[1:]) if len(row) > 3]
 

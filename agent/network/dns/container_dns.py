@@ -26,7 +26,7 @@ import socket
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol
 
 import structlog
 
@@ -60,8 +60,6 @@ _RETRY_SECONDS = 1.0
 _CHECK_SHARE = 0.05
 """The share of time for checks while containers keep changing their firewalls."""
 _FINISH_SECONDS = 1.0
-P = ParamSpec("P")
-T = TypeVar("T")
 _ChangedVips = Mapping[str, Mapping[str, Backends | None]]
 
 
@@ -462,7 +460,9 @@ class ContainerDns:
             container.problem = problem
             _log.warning("container DNS problem", container=container.name, reason=problem)
 
-    async def _call(self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+    async def _call[**P, T](
+        self, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+    ) -> T:
         work = functools.partial(function, *args, **kwargs)
         try:
             return await asyncio.get_running_loop().run_in_executor(self._executor, work)

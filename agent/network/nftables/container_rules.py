@@ -244,7 +244,7 @@ class ContainerRules:
             table.is_complete = chains != vip_chains
             if table.is_complete:
                 table.sources = source_rules.read_sources(self._channel)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         newer_rules = _newer_rules() if table.is_complete else []
         if chains != vip_chains | {chain for chain, _ in newer_rules}:

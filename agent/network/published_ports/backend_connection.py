@@ -53,7 +53,7 @@ async def connect_backend(
     try:
         async with asyncio.timeout(_CONNECT_SECONDS):
             await asyncio.get_running_loop().sock_connect(made, target)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         made.close()
         return None
     except BaseException:

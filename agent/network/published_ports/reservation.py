@@ -79,7 +79,7 @@ class ReservedPorts:
             self._close(reserved)
         self._reserved.clear()
 
-    def _close(self, reserved: "_BoundSockets") -> None:
+    def _close(self, reserved: _BoundSockets) -> None:
         for bound in reserved.sockets:
             self._listeners.discard(bound)
         reserved.close()

@@ -25,7 +25,7 @@ _BURST = 64  # packets to read before yielding to the event loop
 class StdioAttachment:
     """One attached client; see `agent.runtime.runtime.Attachment`."""
 
-    def __init__(self, connection: "StdioConnection") -> None:
+    def __init__(self, connection: StdioConnection) -> None:
         self._connection = connection
         self._items: deque[tuple[int, bytes]] = deque()
         self._size = 0
@@ -38,7 +38,7 @@ class StdioAttachment:
     def dropped(self) -> bool:
         return self._dropped
 
-    def __aiter__(self) -> "StdioAttachment":
+    def __aiter__(self) -> StdioAttachment:
         return self
 
     async def __anext__(self) -> tuple[int, bytes]:

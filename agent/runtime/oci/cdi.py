@@ -73,7 +73,7 @@ class ContainerEdits(msgspec.Struct, frozen=True, rename="camel"):
     hooks: tuple[Hook, ...] = ()
     additional_gids: tuple[int, ...] = ()
 
-    def __add__(self, other: "ContainerEdits") -> "ContainerEdits":
+    def __add__(self, other: ContainerEdits) -> ContainerEdits:
         names = self.__struct_fields__
         return ContainerEdits(
             **{name: getattr(self, name) + getattr(other, name) for name in names}

@@ -255,7 +255,7 @@ def read_pid(directory: Path) -> int:
     """Return the pid from conmon's pid file, or 0 if there is none."""
     try:
         return int((directory / CONMON_PID).read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 
@@ -266,7 +266,7 @@ def find(directory: Path, unit: str) -> Process | None:
     try:
         if identity is None or unit.encode() not in Path(f"/proc/{pid}/cmdline").read_bytes():
             return None
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None  # the process has just exited
     return open_process(identity)
 
@@ -291,7 +291,7 @@ def read_exit(directory: Path, container: str, *, oom_killed: bool) -> Exit | No
     try:
         code = int(file.read_text())
         ended = written_at(file)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
     return Exit(code=code, finished_at=ended, oom_killed=oom_killed)
 

@@ -121,7 +121,7 @@ def adopt(directory: Path, container: str, identity: str) -> AdoptedExec | None:
     """Adopt the exec that an earlier agent started in this directory, if any."""
     try:
         pid = int((directory / conmon.PID).read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
     return AdoptedExec(pid, directory, container, conmon.find(directory, identity))
 

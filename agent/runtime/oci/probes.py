@@ -68,7 +68,7 @@ class _ExecFiles:
         self._process, self.pid = f"{directory}/{name}.json", f"{directory}/{name}.pid"
         self._unfinished_pid = f"{directory}/.{name}.pid"  # runc renames it, unless killed
 
-    def __enter__(self) -> "_ExecFiles":
+    def __enter__(self) -> _ExecFiles:
         try:
             try:
                 self._write()
@@ -279,7 +279,7 @@ async def piped(
 
 
 def _kill(
-    child: "asyncio.subprocess.Process | subprocess.Popen[bytes]", files: _ExecFiles
+    child: asyncio.subprocess.Process | subprocess.Popen[bytes], files: _ExecFiles
 ) -> list[ProcessID]:
     """Kill the processes of a command, including those inside the container."""
     try:
@@ -294,7 +294,7 @@ def _kill(
 def _kill_inside(pid_file: Path) -> None:
     try:
         inside = identify(int(pid_file.read_text()))
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         inside = None
     if inside is not None and (held := open_process(inside)) is not None:
         held.send(signal.SIGKILL)

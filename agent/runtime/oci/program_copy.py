@@ -48,7 +48,7 @@ class ProgramCopy:
         try:
             if read_checked(self._file, bytes) == content:
                 return
-        except (FileNotFoundError, DamagedFile):
+        except FileNotFoundError, DamagedFile:
             delete_damaged(self._file)
         self._file.parent.mkdir(mode=0o700, exist_ok=True)
         # After a power cut, the next agent finds the difference.

@@ -209,7 +209,7 @@ class OciRuntime(TaskOwner):
         try:
             data = await asyncio.to_thread((bundle.directory / conmon.STATE).read_bytes)
             state = msgspec.json.decode(data, type=_State)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except FileNotFoundError, msgspec.DecodeError:
             await self._remove_incomplete(tracked)
             return None
         try:

@@ -39,7 +39,7 @@ class Seed(msgspec.Struct, frozen=True, kw_only=True):
     replaces: str = ""
 
     @staticmethod
-    def of_labels(labels: Mapping[str, str]) -> "Seed":
+    def of_labels(labels: Mapping[str, str]) -> Seed:
         return Seed(
             tracked=labels.get(TRACKED_LABEL, ""),
             untracked=labels.get(UNTRACKED_LABEL, ""),

@@ -7,7 +7,6 @@ names need not be UTF-8.
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -27,8 +26,6 @@ from shoal.common.linux.checked_reads import (
 from shoal.common.linux.synced_files import sync_directory
 
 _log = structlog.get_logger(__name__)
-
-T = TypeVar("T")
 
 
 class _Entries(msgspec.Struct):
@@ -128,9 +125,9 @@ def _parse_entries(content: bytes) -> _Entries:
     return msgspec.msgpack.decode(content.partition(b"\n")[2], type=_Entries)
 
 
-def _encoded(entries: Mapping[str, T]) -> dict[bytes, T]:
+def _encoded[T](entries: Mapping[str, T]) -> dict[bytes, T]:
     return {os.fsencode(path): entry for path, entry in entries.items()}
 
 
-def _decoded(entries: Mapping[bytes, T]) -> dict[str, T]:
+def _decoded[T](entries: Mapping[bytes, T]) -> dict[str, T]:
     return {os.fsdecode(path): entry for path, entry in entries.items()}

@@ -5,7 +5,6 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 from weakref import WeakValueDictionary
 
 from agent.images.progress import PullProgress
@@ -24,8 +23,6 @@ from shoal.model.apps.files.project_binds import (
     UNTRACKED_LABEL,
     SeedState,
 )
-
-T = TypeVar("T")
 
 _LOCK_SECONDS = 3.0
 """How long a state request waits for a running seeding."""
@@ -58,7 +55,7 @@ class SeedingQueue:
             )
         return str(self.downloads.get(name, ""))
 
-    async def run(self, name: str, work: Callable[[Progress], T]) -> T:
+    async def run[T](self, name: str, work: Callable[[Progress], T]) -> T:
         """Run blocking work under the caller's lock. Cancellation stops and awaits it."""
         progress = self._progress[name] = self._new_progress()
         ended, loop = asyncio.Event(), asyncio.get_running_loop()
@@ -78,7 +75,7 @@ class SeedingQueue:
         finally:
             del self._progress[name]
 
-    async def run_on(self, volume: Volume, work: Callable[[SeededVolume], T]) -> T:
+    async def run_on[T](self, volume: Volume, work: Callable[[SeededVolume], T]) -> T:
         """Like `run`. `work` must be picklable: a replicated volume is seeded by a child."""
         if not isinstance(volume, ReplicatedVolume):
             return await self.run(volume.name, self._bound(volume, work))
@@ -89,7 +86,7 @@ class SeedingQueue:
         finally:
             del self._progress[volume.name]
 
-    def _bound(
+    def _bound[T](
         self, volume: Volume, work: Callable[[SeededVolume], T]
     ) -> Callable[[Progress], T]:
         root = Path(volume.mountpoint)
@@ -134,7 +131,7 @@ class SeedingQueue:
             await asyncio.to_thread(file.save_origin, origin)
 
 
-def _work_on(
+def _work_on[T](
     root: Path,
     staging: Callable[[], Path],
     work: Callable[[SeededVolume], T],

@@ -5,7 +5,7 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from functools import partial
 from pathlib import Path
 from shlex import quote
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 import structlog
@@ -33,8 +33,6 @@ from agent.volumes.seeding.seeding_queue import SeedingQueue
 from shoal.model.apps.files.project_binds import content_digest, is_data_image
 
 _log = structlog.get_logger(__name__)
-
-T = TypeVar("T")
 
 
 class SeedImages(Protocol):
@@ -183,7 +181,7 @@ class TaskSeeding:
         claimants = self._seeder.volumes.services_of(self.request.volume)
         return partial(_with_task, self.request, claimants, self._mount_points)
 
-    async def _on_files(self, work: Callable[[], T]) -> T:
+    async def _on_files[T](self, work: Callable[[], T]) -> T:
         return await self._seeder.volumes.on_files(self.request.volume, work)
 
     async def _with_entries(self, unpacked: UnpackedSeed) -> UnpackedSeed:

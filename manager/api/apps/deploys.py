@@ -45,7 +45,7 @@ class DeployHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
 
-    async def _deployer(self) -> "Deployer":
+    async def _deployer(self) -> Deployer:
         """Import the deployer on first use; its code takes a megabyte of memory."""
         await import_in_thread(
             "manager.apps.commands.deployer", "manager.apps.commands.image_update"
@@ -104,13 +104,13 @@ class DeployHandlers:
     async def _deploy(
         self,
         call: Call,
-        rollout: "Follower",
+        rollout: Follower,
         notices: Iterable[str],
         early: EarlyNotices | None = None,
     ) -> web.StreamResponse:
         """Stream a rollout that may bring new images, and pull those of its cron jobs."""
 
-        async def pull_images(send: "Send") -> None:
+        async def pull_images(send: Send) -> None:
             if (record := rollout.rollout) is not None:
                 await pull_cron_images(self._backend, record.services, send, record.timeout)
 

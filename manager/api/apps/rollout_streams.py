@@ -28,9 +28,9 @@ async def ask_to_confirm(
 
 async def roll_out(
     call: Call,
-    rollout: "Follower",
+    rollout: Follower,
     notices: Iterable[str],
-    after_success: Callable[["Send"], Awaitable[None]] | None = None,
+    after_success: Callable[[Send], Awaitable[None]] | None = None,
     early: EarlyNotices | None = None,
 ) -> web.StreamResponse:
     """Stream the events of a rollout, up to its verdict.

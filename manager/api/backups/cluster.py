@@ -111,7 +111,7 @@ class BackupHandlers:
             return self._changed(call, risk, *notes)
 
     async def _store(
-        self, changes: "ScheduleChanges", request: ScheduleRequest, change: ScheduleChange
+        self, changes: ScheduleChanges, request: ScheduleRequest, change: ScheduleChange
     ) -> None:
         view, now = self._memory, self._now
         if change.no_volumes:
@@ -137,7 +137,7 @@ class BackupHandlers:
         async with self._changing:
             return self._changed(call, "", *await changes.revoke_all(credentials.passphrase))
 
-    async def _changes(self, call: Call) -> "ScheduleChanges":
+    async def _changes(self, call: Call) -> ScheduleChanges:
         await import_in_thread("shoal.common.backup.s3")  # checks the destination
         await import_in_thread("manager.backup.settings.schedule_changes")
         from manager.backup.settings.schedule_changes import ScheduleChanges

@@ -5,7 +5,6 @@ object changes. JSON that is too large, or exceeds the cache limit, is encoded p
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -17,9 +16,6 @@ from shoal.model.objects import Config, Node, Secret, Service, Task
 CACHE_BYTES = 4 << 20
 MAX_ITEM_BYTES = 32 << 10
 
-T = TypeVar("T", Node, Service, Task, Secret, Config)
-B = TypeVar("B")
-
 
 class _Entry(msgspec.Struct, frozen=True, gc=False):
     """An object's cached JSON, with the object and context it was encoded from."""
@@ -29,7 +25,7 @@ class _Entry(msgspec.Struct, frozen=True, gc=False):
     encoded: bytes
 
 
-class JSONCache(Generic[T, B]):
+class JSONCache[T: (Node, Service, Task, Secret, Config), B]:
     """Caches the JSON of one object type for list responses.
 
     Args:

@@ -78,7 +78,7 @@ class AppRequests:
     def _stored_id(self, scope: Scope, name: str) -> str:
         try:
             found = _FINDERS[scope](self._view, name)
-        except (NotFound, InvalidArgument):  # ambiguous: the matches may be other apps'
+        except NotFound, InvalidArgument:  # ambiguous: the matches may be other apps'
             found = None
         key = found.service_id if isinstance(found, Task) else found and found.id
         if found is None or key not in self._visible().ids:
@@ -123,5 +123,5 @@ class AppRequests:
             return await self._upstream.fetch_json(
                 Request("GET", build_target(path, *segments))
             )
-        except (NotFound, InvalidArgument):
+        except NotFound, InvalidArgument:
             return None

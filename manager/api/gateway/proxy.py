@@ -157,7 +157,7 @@ async def _send_output(socket: web.WebSocketResponse, chunks: AsyncIterator[byte
     try:
         async for chunk in chunks:
             await socket.send_bytes(chunk)
-    except (ClusterError, ConnectionError):
+    except ClusterError, ConnectionError:
         await socket.close(code=1011)
     else:
         await socket.close()

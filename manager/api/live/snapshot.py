@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import batched
-from typing import TypeVar
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -31,7 +30,6 @@ from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitSource
 from shoal.model.ids import ServiceID
 
-Row = TypeVar("Row")
 _TASKS_IN_A_LINE = 500
 
 
@@ -150,7 +148,7 @@ def _tasks(rows: Sequence[_ServiceRows]) -> dict[str, TaskRow]:
     return {key: task for entry in rows for key, task in entry.tasks.items()}
 
 
-def _compare(
+def _compare[Row](
     old: Mapping[str, Row], new: Mapping[str, Row]
 ) -> tuple[tuple[Row, ...], list[str]]:
     """Return the rows that are new or have changed, and the ids of those that are gone."""

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack, suppress
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 
@@ -16,8 +15,6 @@ from shoal.model.api.routes.docker_routes import PING
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
-
-T = TypeVar("T")
 
 ANSWER_SECONDS = 30.0
 SILENT_SECONDS, PING_SECONDS = 3.0, 5.0
@@ -32,9 +29,9 @@ class HostQuery:
         self._path = path
         self._turn = asyncio.Lock()
 
-    async def answers(
+    async def answers[T](
         self, node: NodeID, query: msgspec.Struct, kind: type[T]
-    ) -> AsyncGenerator[T, None]:
+    ) -> AsyncGenerator[T]:
         """Yield the lines of a node's response; close the generator after use.
 
         Raises:

@@ -65,7 +65,7 @@ async def _store_samples(operations: Operations) -> list[Sample]:
     try:
         async with asyncio.timeout(_USAGE_SECONDS):
             usage = await operations.store_usage()
-    except (Unavailable, TimeoutError):
+    except Unavailable, TimeoutError:
         return []
     return [
         sample("store_used_bytes", usage.data),

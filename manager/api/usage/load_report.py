@@ -2,7 +2,6 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from typing import TypeVar
 
 from manager.state.view import View
 from shoal.model.api.usage import (
@@ -17,8 +16,6 @@ from shoal.model.api.usage import (
 )
 from shoal.model.apps.versions import app_of
 from shoal.model.objects import Node
-
-_Row = TypeVar("_Row", AppLoad, ServiceLoad)
 
 
 def load_report(
@@ -74,6 +71,6 @@ def _node(node: Node, host: HostLoad) -> NodeLoad:
     )
 
 
-def _ranked(rows: Iterable[_Row]) -> tuple[_Row, ...]:
+def _ranked[Row: (AppLoad, ServiceLoad)](rows: Iterable[Row]) -> tuple[Row, ...]:
     """Sort by CPU, as precisely as it is printed, so that idle rows are sorted by memory."""
     return tuple(sorted(rows, key=lambda row: (-round(row.cores, 2), -row.memory, row.name)))

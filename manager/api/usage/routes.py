@@ -2,7 +2,6 @@
 
 import asyncio
 from http import HTTPStatus
-from typing import TypeVar
 
 import msgspec
 from aiohttp import web
@@ -25,8 +24,6 @@ from shoal.model.api.usage import HostDisk, HostLoad, MissingNode
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.wording import did_you_mean
 from shoal.model.objects import Node
-
-T = TypeVar("T")
 
 _LOAD_SECONDS, _DISK_SECONDS = 5.0, 8.0
 """An agent needs one second for its load, and waits three for its disk."""
@@ -63,7 +60,7 @@ class UsageHandlers:
         if app and app not in known:
             raise NotFound(f"app {app} not found: {did_you_mean(app, known) or 'see shoal ps'}")
 
-    async def _ask(
+    async def _ask[T](
         self, route: Route, kind: type[T], seconds: float
     ) -> tuple[list[tuple[Node, T]], tuple[MissingNode, ...]]:
         answers: list[tuple[Node, T]] = []

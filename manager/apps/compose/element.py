@@ -70,17 +70,17 @@ class Element:
     def is_given(self) -> bool:
         return self.value is not None
 
-    def __getitem__(self, key: str) -> "Element":
+    def __getitem__(self, key: str) -> Element:
         if key not in self._children:
             path = f"{self.path}.{_shown(key)}".removeprefix(".")
             self._children[key] = Element(self._mapping().get(key), path, self._findings)
         return self._children[key]
 
-    def entries(self) -> dict[str, "Element"]:
+    def entries(self) -> dict[str, Element]:
         """Return the values of a mapping with user-defined keys."""
         return {key: self[key] for key in self._mapping()}
 
-    def items(self) -> list["Element"]:
+    def items(self) -> list[Element]:
         """Return the values of a list."""
         if not isinstance(self.value, list | tuple):
             self._refuse_type("a list")

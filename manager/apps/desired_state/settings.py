@@ -91,7 +91,7 @@ class SettingsState(Struct, frozen=True, kw_only=True):
                 del found[key.kind][key.name]
         return Settings(variables=found[VARIABLE], secrets=found[SECRET])
 
-    def with_pending(self, services: Container[str]) -> "SettingsState":
+    def with_pending(self, services: Container[str]) -> SettingsState:
         """Give these services the stored values, except failed ones."""
         travelling = dict.fromkeys(self.stored.entries.keys() - self.failed)
         running = {
@@ -100,7 +100,7 @@ class SettingsState(Struct, frozen=True, kw_only=True):
         }
         return replace(self, running=running)
 
-    def without_failed(self) -> "SettingsState":
+    def without_failed(self) -> SettingsState:
         """Take failed values out of the specs that have not worked with them."""
         running = {
             name: {

@@ -36,13 +36,13 @@ class Names(Struct, frozen=True):
     variables: frozenset[str] = frozenset()
     secrets: frozenset[str] = frozenset()
 
-    def __or__(self, other: "Names") -> "Names":
+    def __or__(self, other: Names) -> Names:
         return Names(self.variables | other.variables, self.secrets | other.secrets)
 
-    def __and__(self, other: "Names") -> "Names":
+    def __and__(self, other: Names) -> Names:
         return Names(self.variables & other.variables, self.secrets & other.secrets)
 
-    def __sub__(self, other: "Names") -> "Names":
+    def __sub__(self, other: Names) -> Names:
         return Names(self.variables - other.variables, self.secrets - other.secrets)
 
 

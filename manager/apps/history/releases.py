@@ -226,13 +226,13 @@ class History(Struct, frozen=True, kw_only=True):
         changes = (v for v in reversed(self.versions) if not is_of_settings(v))
         return next(changes, self.versions[0])
 
-    def with_ledger(self, **fields: object) -> "History":
+    def with_ledger(self, **fields: object) -> History:
         return replace(self, ledger=replace(self.ledger, **fields))
 
-    def with_attempt(self, outcome: str) -> "History":
+    def with_attempt(self, outcome: str) -> History:
         return self.with_ledger(attempt=Attempt(self.last_number, outcome))
 
-    def with_version(self, version: AppVersion, facts: VersionFacts | None = None) -> "History":
+    def with_version(self, version: AppVersion, facts: VersionFacts | None = None) -> History:
         """Add a version, or replace the one with its number."""
         if facts is not None and facts.behind and self._was_whole(version, facts):
             facts = replace(facts, behind=())
@@ -255,7 +255,7 @@ class History(Struct, frozen=True, kw_only=True):
             if self.facts(other).releases == facts.releases
         )
 
-    def trimmed(self, needed: Iterable[int] = ()) -> "History":
+    def trimmed(self, needed: Iterable[int] = ()) -> History:
         """Drop old versions, except those of recent releases and those that a service needs."""
         if len(self.versions) <= KEPT_VERSIONS:
             return self

@@ -1,7 +1,5 @@
 """Adds to an intent what follows from who asks for it. Pure."""
 
-from typing import TypeVar
-
 from msgspec.structs import replace
 
 from manager.apps.history.git_deploys import consented_email, is_from_git
@@ -9,10 +7,8 @@ from manager.apps.intents.kinds import Intent
 from manager.state.view import View
 from shoal.model.access.audit import Caller
 
-_Intent = TypeVar("_Intent", bound=Intent)
 
-
-def of_caller(view: View, intent: _Intent, caller: Caller) -> _Intent:
+def of_caller[T: Intent](view: View, intent: T, caller: Caller) -> T:
     """Only an admin turns the ingress on, also by having added the source that deploys."""
     if is_from_git(caller):
         email = consented_email(view, intent.app.name)

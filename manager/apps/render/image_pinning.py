@@ -8,7 +8,6 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import Enum, auto
-from typing import TypeVar
 from urllib.parse import urlencode
 
 import msgspec
@@ -47,8 +46,6 @@ from shoal.model.formats.registry_auth import RegistryAuth, auth_for, decode_aut
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform
-
-T = TypeVar("T")
 
 ANSWER_SECONDS = 30.0
 _AT_ONCE = 8
@@ -338,7 +335,7 @@ class ImagePinner:
         platforms = _placement_platforms(found.platforms)
         return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
 
-    async def _ask(
+    async def _ask[T](
         self, host: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
     ) -> T:
         request = self._ask_agent(host, path, headers)

@@ -6,7 +6,6 @@ applies only the difference. So built images, binds and manual changes stay.
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -44,8 +43,6 @@ from shoal.model.spec.task import ReferenceFile, SecretReference
 from shoal.model.stack_labels import IMAGE_LABEL
 
 _READABLE = 0o444
-
-T = TypeVar("T", NetworkSpec, PayloadSpec)
 
 
 class Refreshed(Struct, frozen=True, kw_only=True):
@@ -323,7 +320,7 @@ def _with_image_of(old: ServiceSpec, new: ServiceSpec) -> ServiceSpec:
     return with_container(new, image=image_of(old))
 
 
-def _new(
+def _new[T: (NetworkSpec, PayloadSpec)](
     before: Sequence[T], after: Sequence[T], kind: str, used: set[tuple[str, str]]
 ) -> tuple[T, ...]:
     return tuple(one for one in after if one not in before and (kind, one.name) in used)

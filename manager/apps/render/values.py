@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -29,8 +28,6 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument, PermissionDe
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
-
-T = TypeVar("T", NetworkSpec, PayloadSpec)
 
 
 def with_values(view: View, before: AppState, after: AppState, target: Target) -> Target:
@@ -211,5 +208,5 @@ def _check_not_built_in(before: AppState, after: AppState, spec: ServiceSpec) ->
             )
 
 
-def _by_name(*groups: Iterable[T]) -> tuple[T, ...]:
+def _by_name[T: (NetworkSpec, PayloadSpec)](*groups: Iterable[T]) -> tuple[T, ...]:
     return tuple({spec.name: spec for group in groups for spec in group}.values())

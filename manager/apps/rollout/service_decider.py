@@ -303,7 +303,7 @@ class ServiceDecider:
             self.wait_for(", ".join(waits))
         return not awaited
 
-    def _needs(self, dependency: Dependency, other: "ServiceDecider") -> bool:
+    def _needs(self, dependency: Dependency, other: ServiceDecider) -> bool:
         """Whether the failure of `other` holds this service back. An unchanged one goes on.
 
         A stopped one stays so if it is a job, awaits a job, or `other` was not started.
@@ -333,7 +333,7 @@ class ServiceDecider:
             return "the old tasks of {} to stop"
         return ""
 
-    def _outruns(self, other: "ServiceDecider") -> bool:
+    def _outruns(self, other: ServiceDecider) -> bool:
         """Whether the rollback of this broken site may go on beside the running job `other`.
 
         It awaits a job that may restore its files. A task that needs the job in another way
@@ -350,7 +350,7 @@ class ServiceDecider:
         )
         return other.phase is Phase.WATCHING and may_retry and not shares_files
 
-    def _would_reach_old_task(self, other: "ServiceDecider") -> bool:
+    def _would_reach_old_task(self, other: ServiceDecider) -> bool:
         """Whether this job would run again for a task that a start-first update then stops."""
         view, old = self._view, other.service
         if other.phase is not Phase.WATCHING or old is None or self.service is None:
@@ -366,7 +366,7 @@ class ServiceDecider:
     def _goes_before_promotion(self) -> bool:
         return self.awaits_canary if self.holds else self.precedes_promotion
 
-    def _may_join(self, other: "ServiceDecider") -> bool:
+    def _may_join(self, other: ServiceDecider) -> bool:
         """Whether this sidecar may be updated before its owner `other` is ready.
 
         Waiting would restart the sidecar twice when both get new tasks, and the owner may need

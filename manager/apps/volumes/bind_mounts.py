@@ -38,7 +38,7 @@ class Images(msgspec.Struct, frozen=True):
     replaces: str = ""
 
     @classmethod
-    def of(cls, mount: Mount) -> "Images":
+    def of(cls, mount: Mount) -> Images:
         if mount.type == "image":
             return cls(mount.source)
         labels = mount.volume_options.labels if mount.volume_options else {}

@@ -111,7 +111,7 @@ async def _volumes_of(
                 query = urlencode({"filters": msgspec.json.encode(names)})
                 _, body = await ask(node.id, f"/volumes?{query}", {})
                 found += msgspec.json.decode(body, type=VolumeList).volumes or ()
-    except (ClusterError, TimeoutError, msgspec.MsgspecError):
+    except ClusterError, TimeoutError, msgspec.MsgspecError:
         return None
     return found
 

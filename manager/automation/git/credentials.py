@@ -90,7 +90,7 @@ def expected_fingerprints(text: str) -> set[str]:
     }
     try:
         found |= {fingerprint(f"key {word}") for word in words if word.startswith("AAAA")}
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         found = set()
     if text.strip() and not found:
         raise InvalidArgument(

@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 from contextlib import aclosing
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -10,8 +9,6 @@ from manager.agents.git_jobs import RunGitJob
 from shoal.common.error_text import printable_lines, shortened
 from shoal.model.errors import ClusterError
 from shoal.model.git.jobs import Failed, GitEvent, GitJob, GitResult
-
-R = TypeVar("R")
 
 
 async def result_of(
@@ -31,7 +28,7 @@ async def result_of(
     return Failed(message="the git job has ended without a result", is_temporary=True)
 
 
-async def answer_of(run: RunGitJob, job: GitJob, kind: type[R]) -> R | Failed:
+async def answer_of[R](run: RunGitJob, job: GitJob, kind: type[R]) -> R | Failed:
     """Return the result of a job that only asks the server."""
     result = await result_of(run, job)
     if isinstance(result, Failed) or isinstance(result, kind):  # noqa: SIM101 - for mypy

@@ -4,7 +4,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -16,8 +16,6 @@ from shoal.model.apps.image_checks import CheckResult, FurtherTags
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.version_tags import is_version
-
-T = TypeVar("T")
 
 AT_ONCE = 4
 """Lookups at one registry. After as many failures in a row, the check gives it up,
@@ -112,7 +110,7 @@ class _Registry:
             return replace(check, present=tag.digest, error=_UNPINNED)
         return replace(check, present=tag.digest, has_moved=tag.has_moved)
 
-    async def _ask(self, request: Callable[[], Awaitable[T]]) -> T:
+    async def _ask[T](self, request: Callable[[], Awaitable[T]]) -> T:
         async with self._slots:
             if self._outages >= AT_ONCE:
                 raise Unavailable(f"not asked: its registry failed {AT_ONCE} lookups in a row")

@@ -7,7 +7,6 @@ It goes by labels and records, never by a Compose file. Each step can be repeate
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -49,7 +48,6 @@ _LONGEST_SLEEP = 600.0
 """The wall clock may change meanwhile."""
 _AGAIN_SECONDS, _NODE_DOWN_SECONDS, _REPORT_SECONDS = 1.0, 10.0, 30.0
 _BATCH = 100
-_Record = TypeVar("_Record", OutdatedCopy, VolumeClaim)
 
 
 class ReviewRemoval:
@@ -154,7 +152,9 @@ def _service_names(view: View, app: str) -> set[str]:
     return set(record.names if record is not None else ())
 
 
-def _of_services(view: View, kind: type[_Record], app: str) -> list[_Record]:
+def _of_services[Record: (OutdatedCopy, VolumeClaim)](
+    view: View, kind: type[Record], app: str
+) -> list[Record]:
     """Return the records of the app's removed services, unless another has taken the name."""
     names = {name for name in _service_names(view, app) if not view.service_named(name)}
     return [one for one in view.all_keyed(kind) if one.service in names]

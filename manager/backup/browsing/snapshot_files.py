@@ -96,7 +96,7 @@ class SnapshotPath(NamedTuple):
                     special.add(line.path)
         return Survey(top, entries, size, frozenset(special)) if top else None
 
-    async def _lines(self, *flags: str) -> AsyncGenerator[_Line, None]:
+    async def _lines(self, *flags: str) -> AsyncGenerator[_Line]:
         buffer = LineBuffer()
         pace = Pace()
         async with self.repository.list_files(self.snapshot, self.path, *flags) as chunks:

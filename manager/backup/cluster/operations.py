@@ -47,26 +47,26 @@ class Backups:
         self._source = (kv, data_key, cluster, clock)
         self._confirm_store = confirm_store
 
-    def _opener(self) -> "OpenStorage":
+    def _opener(self) -> OpenStorage:
         """Return the only way in which a manager reaches the places of backups."""
         from manager.backup.storage.places import open_guarded
 
         return partial(open_guarded, self._view, host=self._config.hostname)
 
-    async def _files(self) -> "BackupFiles":
+    async def _files(self) -> BackupFiles:
         await import_in_thread("manager.backup.cluster.files")
         from manager.backup.cluster.files import BackupFiles
 
         return BackupFiles(*self._source, self._opener())
 
-    async def _files_of_confirmed_store(self) -> "BackupFiles":
+    async def _files_of_confirmed_store(self) -> BackupFiles:
         files = await self._files()
         await self._confirm_store()
         return files
 
     def open_volumes(
         self, source: BackupSource, mark: str
-    ) -> "AbstractAsyncContextManager[Repositories]":
+    ) -> AbstractAsyncContextManager[Repositories]:
         """Open the volumes' repositories. Its callers have imported their code already."""
         from manager.backup.storage.repositories import open_repositories
 

@@ -60,7 +60,7 @@ class ScheduledBackups:
         commit: Commit,
         save: Save,
         clock: Clock,
-        images: "ImageBackups",
+        images: ImageBackups,
         mark: Mark | None = None,
     ) -> None:
         self._mark = mark

@@ -17,7 +17,7 @@ class NodeImages(Protocol):
         """Whether an image is in no known registry; None if no node has it."""
         ...
 
-    def archive(self, names: Sequence[str]) -> AsyncGenerator[bytes, None]:
+    def archive(self, names: Sequence[str]) -> AsyncGenerator[bytes]:
         """Yield an OCI archive of the images, without names. Every digest is verified."""
         ...
 

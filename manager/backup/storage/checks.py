@@ -25,7 +25,7 @@ class Checks(Struct, frozen=True):
         has_failed = bool(self.damage or self.unverified_since)
         return due_at(UPKEEP, self.verified_at, now, failures=has_failed) <= now
 
-    async def after(self, verify: Callable[[int], Awaitable[None]], clock: Clock) -> "Checks":
+    async def after(self, verify: Callable[[int], Awaitable[None]], clock: Clock) -> Checks:
         """Run the next check, and add its result."""
         try:
             await verify(self.passes)

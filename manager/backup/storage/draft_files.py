@@ -24,7 +24,7 @@ class DraftFiles(RepositoryFiles):
     @override
     async def read(
         self, kind: str, name: str, offset: int = 0, length: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         yield self._kinds[kind][name][offset:][:length]
 
     @override

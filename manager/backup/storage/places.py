@@ -89,7 +89,7 @@ class _Guarded:
 
     def read(
         self, name: str, offset: int = 0, length: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         return self._storage.read(name, offset, length)
 
     async def sizes(self, prefix: str) -> dict[str, int]:

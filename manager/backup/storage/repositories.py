@@ -43,7 +43,7 @@ async def open_repositories(
     *,
     cluster: str = "",
     opener: OpenStorage = open_storage,
-) -> AsyncIterator["Repositories"]:
+) -> AsyncIterator[Repositories]:
     """Open a destination. `state` is this host's state directory.
 
     `mark` is what `Repositories.mark` has returned earlier. A destination without it is

@@ -61,7 +61,7 @@ class RepositoryFiles:
 
     def read(
         self, kind: str, name: str, offset: int = 0, length: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         return self._storage.read(self._path(kind, name), offset, length)
 
     async def write(self, kind: str, name: str, content: AsyncIterable[bytes]) -> None:

@@ -150,7 +150,7 @@ class RepositoryServer:
             return web.Response(status=404)
         try:
             return await self._answer(request, match[1] or match[2], match[3] or "")
-        except (_BadUpload, ConnectionError):
+        except _BadUpload, ConnectionError:
             status = 400
         except ClusterError as error:
             self._is_full |= isinstance(error, StorageFull)

@@ -37,7 +37,7 @@ class StagedFiles(NamedTuple):
     replaced_at: datetime | None
 
     @classmethod
-    def of(cls, snapshot: Snapshot, versions: Mapping[str, str]) -> "StagedFiles":
+    def of(cls, snapshot: Snapshot, versions: Mapping[str, str]) -> StagedFiles:
         is_undo = snapshot.tags.get("reason") == BEFORE_RESTORE
         return cls(versions, snapshot.time if is_undo else None)
 

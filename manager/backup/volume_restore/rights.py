@@ -44,7 +44,7 @@ def usable_snapshots(
 def _has_choice(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> bool:
     try:
         chosen_snapshots(source, request, saved)
-    except (NotFound, Conflict):
+    except NotFound, Conflict:
         return False
     return True
 

@@ -1,7 +1,6 @@
 """What the leader's backup and restore jobs work with."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import structlog
 from msgspec import Struct
@@ -25,7 +24,6 @@ from shoal.model.objects import KeyedObject
 
 _log = structlog.get_logger(__name__)
 
-K = TypeVar("K", bound=KeyedObject)
 
 MAX_MESSAGE = 1000
 
@@ -49,7 +47,9 @@ class JobTools(Struct, frozen=True, kw_only=True):
         cluster = self.memory.cluster()
         return cluster.id if cluster is not None else ""
 
-    async def update(self, kind: type[K], name: str, change: Callable[[K], K]) -> None:
+    async def update[K: KeyedObject](
+        self, kind: type[K], name: str, change: Callable[[K], K]
+    ) -> None:
         """Change a record, unless it is gone."""
 
         def decide() -> list[Change]:

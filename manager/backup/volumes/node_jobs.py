@@ -105,7 +105,7 @@ class NodeJobs:
         self._agents = agents
         self._sealer = sealer
 
-    def after_rollout(self, app: str) -> "NodeJobs":
+    def after_rollout(self, app: str) -> NodeJobs:
         """Return jobs that load dumps with the specs that the app's rollout will write."""
         return NodeJobs(coming_view(self._view, self._sealer, app), self._agents, self._sealer)
 

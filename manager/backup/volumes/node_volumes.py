@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import TypeVar
 
 import msgspec
 
@@ -17,8 +16,6 @@ from shoal.model.backups.volume_backups import VolumeOrigin
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ids import NodeID
-
-T = TypeVar("T")
 
 _SECONDS = 60.0
 
@@ -67,7 +64,7 @@ class NodeVolumes:
         request = Request("POST", "/volumes/create", [JSON_CONTENT], body)
         await self._ask(node, hostname, request, _Volume)
 
-    async def _ask(self, node: NodeID, hostname: str, request: Request, kind: type[T]) -> T:
+    async def _ask[T](self, node: NodeID, hostname: str, request: Request, kind: type[T]) -> T:
         try:
             async with awake_timeout(_SECONDS):
                 answer = await agent_client(self._agents, node).fetch_json(request)

@@ -6,7 +6,6 @@ Agents receive only diffs.
 """
 
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -437,11 +436,7 @@ def system_labels(task: Task, name: str) -> dict[str, str]:
     }
 
 
-K = TypeVar("K")
-V = TypeVar("V")
-
-
-def _merged(mappings: Sequence[Mapping[K, V]]) -> Mapping[K, V]:
+def _merged[K, V](mappings: Sequence[Mapping[K, V]]) -> Mapping[K, V]:
     """Merge the mappings; a single one is returned as it is."""
     if len(mappings) == 1:
         return mappings[0]
@@ -490,7 +485,7 @@ def complete_difference(new: Assignments) -> Difference:
     )
 
 
-def _changed_values(old: Mapping[K, V], new: Mapping[K, V]) -> tuple[V, ...]:
+def _changed_values[K, V](old: Mapping[K, V], new: Mapping[K, V]) -> tuple[V, ...]:
     if old is new:
         return ()
     found = []
@@ -501,7 +496,7 @@ def _changed_values(old: Mapping[K, V], new: Mapping[K, V]) -> tuple[V, ...]:
     return tuple(found)
 
 
-def _removed_keys(old: Mapping[K, V], new: Mapping[K, V]) -> tuple[K, ...]:
+def _removed_keys[K, V](old: Mapping[K, V], new: Mapping[K, V]) -> tuple[K, ...]:
     return () if old is new else tuple([key for key in old if key not in new])
 
 

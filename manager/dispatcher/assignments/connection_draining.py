@@ -10,7 +10,6 @@ progress, and reads the others' from the store (`Applied`).
 from collections import deque
 from collections.abc import Mapping, Sequence
 from functools import cache, partial
-from typing import TypeVar
 
 import msgspec
 
@@ -29,8 +28,6 @@ from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import Applied, Node, Service, Task
 from shoal.model.states import TaskState
-
-T = TypeVar("T")
 
 NOTHING_APPLIED = Applied()
 MOST_REMEMBERED_SERVICES = 1000
@@ -277,7 +274,7 @@ def _has_published_ports(view: View, task: Task) -> bool:
     return bool(ingress_ports(ports))
 
 
-def _of_clients(by_node: Mapping[NodeID, T], clients: frozenset[NodeID] | None) -> list[T]:
+def _of_clients[T](by_node: Mapping[NodeID, T], clients: frozenset[NodeID] | None) -> list[T]:
     if clients is None:
         return list(by_node.values())
     return [by_node[node] for node in clients if node in by_node]

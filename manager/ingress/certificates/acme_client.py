@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import aiohttp
 import msgspec
@@ -33,8 +33,6 @@ from shoal.common.pki.certificates import load_chain, load_key
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.certificates import MAX_PEM_BYTES
 from shoal.model.objects import EPOCH
-
-T = TypeVar("T")
 
 _TIMEOUT = aiohttp.ClientTimeout(total=30)
 _NONCE_TRIES = 10
@@ -110,7 +108,7 @@ class _Response(Struct, frozen=True):
     body: bytes
     location: str
 
-    def parsed(self, model: type[T]) -> T:
+    def parsed[T](self, model: type[T]) -> T:
         try:
             return msgspec.json.decode(self.body, type=model)
         except ValueError as error:
@@ -207,7 +205,7 @@ class AcmeClient:
             raise Refused(Problem(detail="its renewal window ends before it starts"))
         return window
 
-    async def read(self, url: str, model: type[T]) -> T:
+    async def read[T](self, url: str, model: type[T]) -> T:
         return (await self._post(url, None)).parsed(model)
 
     async def accept(self, challenge: Challenge) -> None:

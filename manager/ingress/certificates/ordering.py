@@ -8,7 +8,7 @@ import asyncio
 import re
 import secrets
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 from msgspec import Struct
@@ -46,7 +46,6 @@ from shoal.model.ingress.certificates import Certificate, CertificateOrder, Sour
 
 _log = structlog.get_logger(__name__)
 
-Polled = TypeVar("Polled", Order, Authorization)
 
 _POLLING = Backoff(first=0.1, cap=5.0)
 _POLL_SECONDS = 120.0
@@ -227,7 +226,7 @@ class OrderAttempt:
             self._name, token, response, is_retry=self._order.failed_checks > 0
         )
 
-    async def _poll(
+    async def _poll[Polled: (Order, Authorization)](
         self, client: AcmeClient, url: str, model: type[Polled], *waiting: str
     ) -> Polled:
         """Poll an object until its status is not in `waiting`."""

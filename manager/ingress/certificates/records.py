@@ -1,7 +1,7 @@
 """Stores certificates, orders and ACME accounts; writes fail once leadership is lost."""
 
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -10,8 +10,6 @@ from manager.store.memory import Memory
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.certificates import AcmeAccount, CertificateOrder
-
-Record = TypeVar("Record", CertificateOrder, AcmeAccount)
 
 
 class NotStored(Unavailable):
@@ -25,13 +23,17 @@ class Records:
         self.memory = memory
         self._commit = commit
 
-    def read(self, kind: type[Record], name: str) -> Record:
+    def read[Record: (CertificateOrder, AcmeAccount)](
+        self, kind: type[Record], name: str
+    ) -> Record:
         found = self.memory.keyed(kind, name)
         if found is None:
             raise NotStored(f"{kind.id_for(name)} has been deleted")
         return found
 
-    async def update(self, kind: type[Record], name: str, **fields: Any) -> None:
+    async def update[Record: (CertificateOrder, AcmeAccount)](
+        self, kind: type[Record], name: str, **fields: Any
+    ) -> None:
         await self.write(lambda: [Update(replace(self.read(kind, name), **fields))])
 
     async def write(self, decide: Callable[[], Iterable[Change]]) -> None:

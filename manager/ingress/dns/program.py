@@ -92,7 +92,7 @@ def _has_value(poll: Poll, server: str) -> bool | None:
     try:
         address = str(socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0][4][0])
         response, _ = dns.query.udp_with_fallback(query, address, _QUERY_SECONDS, port)
-    except (OSError, EOFError, dns.exception.DNSException):
+    except OSError, EOFError, dns.exception.DNSException:
         return None
     if not response.flags & dns.flags.AA:
         return None

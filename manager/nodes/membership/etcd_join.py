@@ -8,7 +8,7 @@ docs/design/membership.md.
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import structlog
 
@@ -29,7 +29,6 @@ from shoal.model.releases import Format, Release
 
 _log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
 CALL_SECONDS = 10.0
 STANDING_SECONDS = 5.0
 _START_AGAIN_SECONDS = 1.0
@@ -144,7 +143,7 @@ class RemoteMemberAPI:
             certificate=answer.certificate_pem, key=key, roots=answer.etcd_roots_pem
         )
 
-    async def _ask_any_manager(self, ask: Callable[[str], Awaitable[T]]) -> T:
+    async def _ask_any_manager[T](self, ask: Callable[[str], Awaitable[T]]) -> T:
         last_error: Unavailable | None = None
         for address in self._managers():
             if address == self._config.manager_address:

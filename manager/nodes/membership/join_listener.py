@@ -14,7 +14,7 @@ import socket
 import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeVar, override
+from typing import Protocol, override
 
 import msgspec
 import structlog
@@ -57,7 +57,6 @@ from shoal.model.errors import (
 from shoal.model.ids import NodeID
 from shoal.model.states import Availability
 
-Body = TypeVar("Body")
 _Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
 _log = structlog.get_logger(__name__)
@@ -169,7 +168,7 @@ class JoiningListener:
         self._open: Counter[str] = Counter()
 
     async def run(
-        self, address: str, port: int, listening: "asyncio.Future[int] | None" = None
+        self, address: str, port: int, listening: asyncio.Future[int] | None = None
     ) -> None:
         """Listen and serve until cancelled.
 
@@ -410,7 +409,7 @@ def _source(request: web.Request) -> str:
     return request.remote or ""
 
 
-def _decoded(body: bytes, kind: type[Body]) -> Body:
+def _decoded[Body](body: bytes, kind: type[Body]) -> Body:
     try:
         return msgspec.json.decode(body, type=kind)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeVar
 
 import structlog
 from cryptography import x509
@@ -49,7 +48,6 @@ _log = structlog.get_logger(__name__)
 
 ATTEMPTS = 5
 _LARGEST_SKEW = 10**12
-T = TypeVar("T")
 
 
 class NodeRegistrar:
@@ -114,7 +112,7 @@ class NodeRegistrar:
 
         return await self._write(decide)
 
-    async def _write(self, decide: Callable[[], tuple[Group, T]]) -> T:
+    async def _write[T](self, decide: Callable[[], tuple[Group, T]]) -> T:
         for _ in range(ATTEMPTS):
             await self._barrier.wait()
             group, result = decide()

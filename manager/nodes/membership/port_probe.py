@@ -50,7 +50,7 @@ async def is_listening(
     """Whether a program listens at host:port."""
     try:
         await _probe(address, connect, seconds)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return True
 
@@ -61,7 +61,7 @@ async def is_host_up(address: str, connect: Connect = _connect) -> bool:
         await _probe(address, connect, TIMEOUT_SECONDS)
     except ConnectionRefusedError:
         return True
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return True
 

@@ -179,7 +179,7 @@ class ManagerFiles:
         """Return the decrypted data key; None if it is missing or the key is wrong."""
         try:
             return sealer.open(read_checked(self._sealed, _check_sealed), _NAME)
-        except (FileNotFoundError, DamagedFile, Internal):
+        except FileNotFoundError, DamagedFile, Internal:
             return None
 
 

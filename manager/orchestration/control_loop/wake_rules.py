@@ -27,7 +27,7 @@ class WakeRule(msgspec.Struct, frozen=True):
         found = (find(event, view) for kinds, find in self.parts if isinstance(changed, kinds))
         return [key for keys in found for key in keys]
 
-    def __or__(self, other: "WakeRule") -> "WakeRule":
+    def __or__(self, other: WakeRule) -> WakeRule:
         return WakeRule(self.parts + other.parts)
 
 

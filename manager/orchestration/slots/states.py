@@ -133,7 +133,7 @@ def is_running(view: View, task: Task) -> bool:
     return task.status.state is TaskState.RUNNING and not unreachable(view, task)
 
 
-def _without_lost(ranking: "_Ranking", tasks: Sequence[Task]) -> Slot:
+def _without_lost(ranking: _Ranking, tasks: Sequence[Task]) -> Slot:
     view = ranking.view
     living = [task for task in tasks if task.wanted and not task.ended]
     running = ranking.best_running(living)

@@ -44,7 +44,7 @@ class TaskMaker(msgspec.Struct, frozen=True):
         """Whether the task must be replaced because the service's spec changed."""
         return OutdatedTasks(self.view, self.service, self.compared).includes(task)
 
-    def after(self, task: Task) -> "TaskMaker":
+    def after(self, task: Task) -> TaskMaker:
         """Return the maker of a crashed or lost task's successor, which may keep its spec."""
         if not keeps_old_release(self.view, self.service, task):
             return self

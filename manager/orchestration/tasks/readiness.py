@@ -87,7 +87,7 @@ class Readiness(msgspec.Struct, kw_only=True):
         """How many should run or complete, including those that wait for a node."""
         return self.desired + sum(bool(task.slot) for task in self.waiting.tasks)
 
-    def without(self, waiting: WaitingReplicas) -> "Readiness":
+    def without(self, waiting: WaitingReplicas) -> Readiness:
         """Return what an update has to wait for, if these replicas are excused."""
         excused = {task.id for task in waiting.tasks}
         coming = [task for task in self.coming if task.id not in excused]

@@ -6,7 +6,7 @@ nodes that get no task, so a pass over thousands of nodes stays fast.
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 import msgspec
 
@@ -180,10 +180,7 @@ class Load:
                 _merge(placed.named, {(name.kind, name.value): sign})
 
 
-K = TypeVar("K")
-
-
-def _merge(into: dict[K, int], more: dict[K, int]) -> None:
+def _merge[K](into: dict[K, int], more: dict[K, int]) -> None:
     for key, value in more.items():
         into[key] = into.get(key, 0) + value
         if not into[key]:

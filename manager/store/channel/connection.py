@@ -34,7 +34,7 @@ class CallFailed(Exception):
 class Stream:
     """One call, with one reader at a time. The caller that opens it must close it."""
 
-    def __init__(self, connection: "Connection", number: int, window: int) -> None:
+    def __init__(self, connection: Connection, number: int, window: int) -> None:
         self.number = number
         self.window = window
         self.unsent = bytearray()

@@ -82,7 +82,7 @@ class _Site:
             volume = self._host.ask("GET", f"/volumes/{app}_data")["Mountpoint"]
             Path(volume, "file").write_bytes(os.urandom(_VOLUME_BYTES))
 
-    def copy_keys(self, other: "_Site") -> None:
+    def copy_keys(self, other: _Site) -> None:
         for config in other.destination.glob("volumes/*/config"):
             repository = self.destination / "volumes" / config.parent.name
             shutil.copytree(config.with_name("keys"), repository / "keys")

@@ -11,7 +11,7 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from statistics import median
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from agent.runtime.oci import cgroups
 from scripts.benchmarks.tools.docker_engine import docker_version, swarm_host
@@ -28,7 +28,6 @@ RUNTIMES = (RUNC, CRUN)
 Figures = dict[str, float]
 Rounds = list[dict[str, Figures]]
 """For each round, the figures by the name of the host."""
-_Key = TypeVar("_Key")
 
 
 class Others(NamedTuple):
@@ -87,9 +86,9 @@ def _hide_cgroup_v2() -> None:
         sandbox_cgroups.hierarchies.cache_clear()
 
 
-def take_turns(
-    names: Sequence[_Key], rounds: int, measure: Callable[[_Key], Figures]
-) -> list[dict[_Key, Figures]]:
+def take_turns[Key](
+    names: Sequence[Key], rounds: int, measure: Callable[[Key], Figures]
+) -> list[dict[Key, Figures]]:
     """Measure each name once in each round."""
     return [
         {name: measure(name) for name in (reversed(names) if number % 2 else names)}

@@ -51,7 +51,7 @@ class Host:
         self._connection = _Unix(self.socket)
         self._last_request = time.monotonic()
 
-    def reconnected(self) -> "Host":
+    def reconnected(self) -> Host:
         """Return the same host with a new connection, after a restart."""
         return Host(self._description)
 
@@ -106,7 +106,7 @@ class Host:
             connection = _Unix(self.socket)
             connection.request("GET", "/nodes")
             return connection.getresponse().status == 200
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return False
 
     def create(self, name: str, replicas: int, image: str, **spec: Any) -> None:

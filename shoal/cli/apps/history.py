@@ -78,7 +78,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
             paths = APP_HISTORY.path(app=app), APP_JOBS.path(app=app), SOURCE_LIST.path()
             client.read_ahead(*paths)
         entries = await _versions(client, app)
-    except (InvalidArgument, NotFound, PermissionDenied):
+    except InvalidArgument, NotFound, PermissionDenied:
         if not (arguments.app and await _may_be_job(client, arguments)):
             raise
         return await _list_runs(client, arguments)

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from contextlib import redirect_stdout
 from contextvars import ContextVar
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from shoal.cli.tables import add_json_argument
 from shoal.common.engine_http.error_statuses import class_of
@@ -27,10 +27,7 @@ class Outcome(Protocol):
     def print_at_exit(self, status: int) -> None: ...
 
 
-T = TypeVar("T", bound=Outcome)
-
-
-def add_json_outcome(
+def add_json_outcome[T: Outcome](
     parser: argparse.ArgumentParser, current: ContextVar[T], kind: type[T], help_text: str
 ) -> None:
     """Add `--json` to a command whose action is set. `current` gives the action its object."""

@@ -131,7 +131,7 @@ async def _print_current_state(rollout: RolloutClient) -> None:
             _print_status(await app_status(rollout.client, rollout.app))
     except NotFound:
         say(f"{rollout.app} has no services.")
-    except (ClusterError, TimeoutError):
+    except ClusterError, TimeoutError:
         say(f"The current state is unknown: see shoal ps {rollout.app}")
 
 

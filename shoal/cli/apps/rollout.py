@@ -193,7 +193,7 @@ class RolloutClient:
         self._follower = Follower(announce=announce)
         try:
             yield self._follower
-        except (Unavailable, asyncio.CancelledError):
+        except Unavailable, asyncio.CancelledError:
             self.has_begun = self.has_begun or not self._is_asking
             raise
 

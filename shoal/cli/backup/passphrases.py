@@ -67,7 +67,7 @@ async def choose_passphrases(
         return of_file, current
 
 
-async def _find_current(backups: "_Backups", given: list[str], of_file: str) -> str | None:
+async def _find_current(backups: _Backups, given: list[str], of_file: str) -> str | None:
     newest = await backups.newest()
     if newest == backups.name:  # a copy of one file says nothing about the place on the hosts
         if given == [of_file]:

@@ -162,5 +162,5 @@ def mesh_in(snapshot: bytes) -> MeshTopology | None:
     try:
         with gzip.open(io.BytesIO(snapshot)) as lines:
             return msgspec.json.decode(lines.readline(_HEADER_BYTES), type=_Header).mesh
-    except (OSError, EOFError, zlib.error, msgspec.MsgspecError, UnicodeError):
+    except OSError, EOFError, zlib.error, msgspec.MsgspecError, UnicodeError:
         return None

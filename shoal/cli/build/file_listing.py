@@ -100,7 +100,7 @@ def _names(directory: Path | str) -> list[str]:
     """Return the names in a directory in reverse order."""
     try:
         return sorted(os.listdir(directory), reverse=True)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
 
 
@@ -108,7 +108,7 @@ def _status(path: str) -> os.stat_result | None:
     """Return `lstat`, or None for a removed file, socket, pipe or device."""
     try:
         status = os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     return status if stat.S_IFMT(status.st_mode) in _USABLE else None
 

@@ -227,7 +227,7 @@ def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
     try:
         text = decode_file(read_dockerfile(settings), "Dockerfile", errors="replace")
         return parse_dockerfile(text, is_buildkit=True)
-    except (ClusterError, UnicodeError):
+    except ClusterError, UnicodeError:
         return None  # the build reports it, with the lines of the Dockerfile
 
 

@@ -7,7 +7,6 @@ raises `Unavailable`. Callers set their own timeouts.
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -28,7 +27,6 @@ from shoal.model.errors import (
     Unavailable,
 )
 
-T = TypeVar("T")
 Query = Mapping[str, str] | Sequence[tuple[str, str]]
 
 
@@ -60,7 +58,7 @@ class Client:
         await self._read_ahead.aclose()
         await self._client.aclose()
 
-    async def get(self, path: str, kind: type[T], *, query: Query | None = None) -> T:
+    async def get[T](self, path: str, kind: type[T], *, query: Query | None = None) -> T:
         with reminding(f"Still waiting for {self.url} to respond"):
             return await self.call("GET", path, kind, query=query)
 
@@ -72,7 +70,7 @@ class Client:
             await _check_status(response)
             return response.headers
 
-    async def call(
+    async def call[T](
         self,
         method: str,
         path: str,

@@ -28,7 +28,7 @@ def why_client_is_outdated(file: Path) -> str:
     """Return the advice if the client certificate in a file is not valid now; else ""."""
     try:
         certificate = x509.load_pem_x509_certificate(file.read_bytes())
-    except (OSError, ValueError):  # the caller reports the connection's own error
+    except OSError, ValueError:  # the caller reports the connection's own error
         return ""
     now = SystemClock().now()
     if now < (begins := certificate.not_valid_before_utc):

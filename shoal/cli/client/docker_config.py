@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
 from msgspec import Struct
@@ -27,8 +27,6 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.json_names import fold_keys
 from shoal.model.formats.registry_auth import RegistryAuth, registry_of
 from shoal.model.formats.utf8 import decode_file
-
-T = TypeVar("T")
 
 AUTH_CONFIG = "DOCKER_AUTH_CONFIG"
 
@@ -165,7 +163,7 @@ class DockerConfig:
         return helper_for(registry, helpers)
 
 
-def _entries_for(registry: str, auths: Mapping[str, T]) -> list[tuple[str, T]]:
+def _entries_for[T](registry: str, auths: Mapping[str, T]) -> list[tuple[str, T]]:
     """As for Docker, the entry that a login writes comes before other spellings."""
     own = server_of(registry)
     entries = (entry for entry in auths.items() if registry_of(entry[0]).lower() == registry)
@@ -179,7 +177,7 @@ def _variable_logins(text: str) -> Mapping[str, RegistryAuth]:
         document = fold_keys(msgspec.json.decode(text.strip() or "{}"), _ConfigFile)
         auths = msgspec.convert(document, _ConfigFile).auths
         return {key: login.decoded() for key, login in auths.items()}
-    except (msgspec.MsgspecError, ValueError, RecursionError):  # it may quote the password
+    except msgspec.MsgspecError, ValueError, RecursionError:  # it may quote the password
         print(
             f"warning: {AUTH_CONFIG} is ignored, because it does not have the form"
             ' {"auths": {"REGISTRY": {"auth": "USER:PASSWORD in base64"}}}',
@@ -213,7 +211,7 @@ def _put_login(file: Path, server: str, login: Mapping[str, str]) -> None:
         os.close(lock)
 
 
-def _read(path: Path, kind: type[T]) -> T:
+def _read[T](path: Path, kind: type[T]) -> T:
     try:
         text = decode_file(path.read_bytes(), str(path))
         return msgspec.convert(fold_keys(msgspec.json.decode(text.strip() or "{}"), kind), kind)

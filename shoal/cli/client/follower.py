@@ -8,7 +8,7 @@ import asyncio
 import math
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import ParamSpec, Protocol, TypeVar
+from typing import Protocol
 
 from shoal.cli.client.waiting import Reminder, answer_within, reminding
 from shoal.common.aio.concurrent import first_error
@@ -21,10 +21,6 @@ class _Operation(Protocol):
     @property
     def id(self) -> str: ...
 
-
-P = ParamSpec("P")
-T = TypeVar("T")
-Op = TypeVar("Op", bound=_Operation)
 
 _PATIENCE_SECONDS, _STORED_PATIENCE_SECONDS = 60.0, 300.0
 """The longest outage that a wait outlasts; the second applies while the work is stored."""
@@ -90,7 +86,9 @@ class Follower:
         """Postpone the next reminder. Within a stream, this also ends the outage."""
         self._reminder, self._outage = Reminder(), None
 
-    async def poll(self, read: Callable[P, Awaitable[T]], *args: P.args, **kw: P.kwargs) -> T:
+    async def poll[**P, T](
+        self, read: Callable[P, Awaitable[T]], *args: P.args, **kw: P.kwargs
+    ) -> T:
         """Like `ask`, but pause before each poll except the first."""
         if self._pace is None:
             self._pace = self._new_pace()
@@ -99,7 +97,7 @@ class Follower:
                 await self._pace.pause()
         return await self.ask(read, *args, **kw)
 
-    async def poll_same(
+    async def poll_same[Op: _Operation](
         self, before: Op, read: Callable[[], Awaitable[Op | None]], replaced: ClusterError
     ) -> Op:
         """Poll an operation; raise `replaced` if it is gone or another one has its place."""
@@ -107,7 +105,9 @@ class Follower:
             raise replaced
         return status
 
-    async def ask(self, request: Callable[P, Awaitable[T]], *args: P.args, **kw: P.kwargs) -> T:
+    async def ask[**P, T](
+        self, request: Callable[P, Awaitable[T]], *args: P.args, **kw: P.kwargs
+    ) -> T:
         """Send a read, or a quick write that is safe to repeat, until it is answered."""
 
         async def attempt() -> T:
@@ -125,7 +125,7 @@ class Follower:
                 f" responds. `{self._command}` shows the result."
             ) from error
 
-    async def write(self, request: Callable[[], Awaitable[T]], state: str) -> T:
+    async def write[T](self, request: Callable[[], Awaitable[T]], state: str) -> T:
         """Send a write, and repeat it only while it is refused. `state` says what is stored.
 
         Only a manager's own outage names a time to retry. A write whose result is unknown
@@ -136,7 +136,7 @@ class Follower:
         except Unavailable as error:
             raise Unavailable(f"{error}\n  {state}: run this command again.") from error
 
-    async def repeat(
+    async def repeat[T](
         self,
         request: Callable[[], Awaitable[T]],
         may_repeat: Callable[[Unavailable], bool] = lambda _: True,
@@ -166,7 +166,7 @@ class Follower:
             self._pace = self._pace and self._new_pace()  # an outage is no slow answer
 
 
-async def write_rest(request: Callable[[], Awaitable[T]], state: str) -> T:
+async def write_rest[T](request: Callable[[], Awaitable[T]], state: str) -> T:
     """Send a later write of a command whose first one is stored."""
     follower = Follower("shoal status")
     follower.hint = f"Interrupted. {state}: run this command again."

@@ -2,20 +2,18 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
-from typing import TypeVar
 
 import msgspec
 
 from shoal.common.line_buffer import LineBuffer
 from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
 
-T = TypeVar("T")
 _SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS
 
 
-async def json_lines(
+async def json_lines[T](
     chunks: AsyncIterator[bytes], kind: type[T], silence: float | None = _SILENCE_SECONDS
-) -> AsyncGenerator[T, None]:
+) -> AsyncGenerator[T]:
     """Yield the objects until the response ends, or is silent for `silence` seconds."""
     buffer = LineBuffer()
     while chunk := await _next_chunk(chunks, silence):

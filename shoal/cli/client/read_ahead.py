@@ -19,7 +19,7 @@ class _Pipeline:
 
     def __init__(self, client: Client, targets: Sequence[str]) -> None:
         self.targets = deque(targets)
-        self.responses: AsyncGenerator[Fetched, None] = client.pipeline(targets)
+        self.responses: AsyncGenerator[Fetched] = client.pipeline(targets)
 
     async def read_next(self) -> Fetched:
         self.targets.popleft()

@@ -21,9 +21,7 @@ class RemoteConnection(NamedTuple):
     write_eof: Callable[[], None]
 
     @classmethod
-    def of(
-        cls, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
-    ) -> "RemoteConnection":
+    def of(cls, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> RemoteConnection:
         async def write(data: bytes) -> None:
             writer.write(data)
             await writer.drain()

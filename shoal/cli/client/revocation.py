@@ -30,5 +30,5 @@ async def check_not_revoked(client: Client, endpoint: Endpoint, failure: Unavail
             f"{failure}\n  {subject} was revoked, or the manager is down: managers close their"
             " port when the last user or token is removed and the dashboard is off."
         ) from failure
-    except (ClusterError, TimeoutError):  # it says nothing about the credential
+    except ClusterError, TimeoutError:  # it says nothing about the credential
         return

@@ -120,7 +120,7 @@ class SavedClusters(Struct, kw_only=True):
         try:
             text = decode_file(path.read_bytes(), str(path))
             return msgspec.json.decode(text.strip() or "{}", type=cls)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return cls()
         except OSError as error:
             if not os.path.exists(path):

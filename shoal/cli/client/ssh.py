@@ -141,7 +141,7 @@ class SshLogin:
     @asynccontextmanager
     async def start(
         self, command: str, errors: IO[bytes] | int = DEVNULL, *, may_log_in: bool = True
-    ) -> AsyncIterator["RemoteProcess"]:
+    ) -> AsyncIterator[RemoteProcess]:
         """Run a command during the block."""
         # No pipes: the shared login keeps them open, and asyncio would wait for that to end.
         # Two sockets, or a failed write would discard output that has not been read.

@@ -4,7 +4,7 @@ import argparse
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from shoal.cli.apps.progress.display import Display, open_display
 from shoal.common.aio.concurrent import run_all
@@ -17,10 +17,6 @@ _HOSTS_AT_ONCE = 8  # sshd allows 10 sessions on the login to the manager
 class _Named(Protocol):
     @property
     def name(self) -> str: ...
-
-
-H = TypeVar("H", bound=_Named)
-T = TypeVar("T")
 
 
 def add_progress_argument(parser: argparse.ArgumentParser) -> None:
@@ -59,7 +55,9 @@ class HostProgress:
                 raise
             raise FailedPrecondition(f"{host}: {error}") from error
 
-    async def on_each(self, hosts: Iterable[H], work: Callable[[H], Awaitable[T]]) -> list[T]:
+    async def on_each[H: _Named, T](
+        self, hosts: Iterable[H], work: Callable[[H], Awaitable[T]]
+    ) -> list[T]:
         """Run `work` for all hosts at once. If it fails for some, the others still finish.
 
         Raises:

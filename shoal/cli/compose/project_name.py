@@ -38,7 +38,7 @@ def name_despite_errors(options: ProjectOptions, files: Files) -> str:
         return options.name
     try:
         return discover(options, _NameReader(options.directory, files)).name
-    except (InvalidArgument, OSError):
+    except InvalidArgument, OSError:
         return ""
 
 

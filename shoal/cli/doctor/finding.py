@@ -51,7 +51,7 @@ class CheckedHost(msgspec.Struct, frozen=True, kw_only=True):
         """Return its mesh membership. The check `mesh` reports a file that is unreadable."""
         try:
             return load_membership(self.config)
-        except (FailedPrecondition, OSError):
+        except FailedPrecondition, OSError:
             return None
 
     def nftables(self) -> list[dict[str, Any]] | None:

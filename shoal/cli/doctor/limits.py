@@ -40,7 +40,7 @@ def limits(host: CheckedHost) -> Iterable[Finding]:
     for name, recommended in _RECOMMENDED.items():
         try:
             number = int((Path("/proc/sys") / name).read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         yield judge(name.replace("/", "."), number, recommended)
 

@@ -82,7 +82,7 @@ def own_pids(config: HostConfig) -> Mapping[int, str]:
     try:
         written = (Path(config.run) / "pids.json").read_bytes()
         pids = msgspec.json.decode(written, type=Pids)
-    except (FileNotFoundError, NotADirectoryError, msgspec.MsgspecError):
+    except FileNotFoundError, NotADirectoryError, msgspec.MsgspecError:
         return {}
     named = {"host": pids.host, "agent": pids.agent, "manager": pids.manager, "etcd": pids.etcd}
     return {pid: name for name, pid in named.items() if pid and Path(f"/proc/{pid}").exists()}

@@ -36,12 +36,12 @@ class Parser(argparse.ArgumentParser):
         self._given: dict[str, object] = {}
 
     @property
-    def commands(self) -> Mapping[str, "Parser"]:
+    def commands(self) -> Mapping[str, Parser]:
         """The parsers of its subcommands, by the name that the help shows."""
         return {name: self._by_any_name[name] for name in summaries(self)}
 
     @property
-    def _by_any_name(self) -> dict[str, "Parser"]:
+    def _by_any_name(self) -> dict[str, Parser]:
         actions = (a for a in self._actions if isinstance(a, argparse._SubParsersAction))
         return next((action.choices for action in actions), {})
 

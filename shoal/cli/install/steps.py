@@ -42,5 +42,5 @@ def carry_out(steps: Sequence[InstallStep], arguments: argparse.Namespace) -> No
 def _agrees() -> bool:
     try:
         return input("Continue? [Y/n] ").strip().lower() in ("", "y", "yes")
-    except (EOFError, KeyboardInterrupt):
+    except EOFError, KeyboardInterrupt:
         return False

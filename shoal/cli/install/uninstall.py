@@ -88,7 +88,7 @@ def _supervisor(config: HostConfig) -> int:
     try:
         pid = msgspec.json.decode(Path(config.run, "pids.json").read_bytes(), type=Pids).host
         return pid if "host" in _command_line(pid) else 0
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return 0
 
 

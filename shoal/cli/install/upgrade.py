@@ -80,7 +80,7 @@ async def _peer_versions(config: HostConfig) -> dict[str, str]:
             host = await client.get(HOST_RELEASE.path(), HostRelease)
             found["its manager"] = host.manager_version
             status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
-    except (ClusterError, TimeoutError):
+    except ClusterError, TimeoutError:
         return found
     return {node.hostname: node.version for node in status.nodes}
 

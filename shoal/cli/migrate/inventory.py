@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from datetime import datetime
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct, field
@@ -20,7 +19,6 @@ from shoal.model.spec.service import EndpointSpec, ServiceSpec
 from shoal.model.spec.task import ContainerSpec, Placement, Platform
 from shoal.model.states import RestartCondition
 
-T = TypeVar("T")
 _UNWANTED = ("shutdown", "remove")
 _ENDED = (*_UNWANTED, "complete", "failed", "rejected", "orphaned")
 
@@ -160,7 +158,7 @@ def has_ended(cluster: Inventory, service: Service) -> bool:
     return condition is RestartCondition.NONE or set(states) == {"complete"}
 
 
-async def read(client: Client, path: str, kind: type[T], query: Query | None = None) -> T:
+async def read[T](client: Client, path: str, kind: type[T], query: Query | None = None) -> T:
     """Like `Client.get`, but accepts Go's null for empty values."""
     answer = await client.get(path, object, query=query)
     try:

@@ -60,7 +60,7 @@ class Progress(Struct, frozen=True, kw_only=True):
     is_overwritten: bool = False
     has_ended: bool = False
 
-    def at(self, phase: Phase) -> "Progress":
+    def at(self, phase: Phase) -> Progress:
         stays = self.is_overwritten and phase is not Phase.STOPPED
         return replace(self, phase=phase, is_overwritten=stays or phase is Phase.RETURNING)
 

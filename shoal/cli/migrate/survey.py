@@ -109,7 +109,7 @@ class Clusters(Struct, frozen=True, kw_only=True):
     async def _mesh_peers(self) -> Sequence[MeshPeer]:
         try:
             return (await self.shoal.get(MESH_TOPOLOGY.path(), MeshTopology)).peers
-        except (NotFound, PermissionDenied):  # no mesh, or no admin: names still match
+        except NotFound, PermissionDenied:  # no mesh, or no admin: names still match
             return ()
 
 

@@ -35,7 +35,7 @@ def daemons(host: HostPlan) -> dict[str, int]:
     """
     try:
         written = msgspec.json.decode((host.run / "pids.json").read_bytes())
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return {}
     ours = cgroups.members(host.cgroup) | cgroups.members(host.container_cgroup)
     known = written if isinstance(written, dict) else {}
@@ -50,7 +50,7 @@ def supervisor(host: HostPlan) -> int | None:
     """Return the PID of `shoal host` from host.pid, which exists before pids.json."""
     try:
         pid = int((host.directory / "host.pid").read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
     ours = cgroups.members(host.cgroup) | cgroups.members(host.container_cgroup)
     return pid if pid in ours and is_alive(pid) else None

@@ -3,7 +3,6 @@
 import argparse
 import sys
 from collections.abc import Sequence
-from typing import TypeVar
 
 from shoal.cli.apps.app_selection import add_optional_app, app_name
 from shoal.cli.client.api import Client
@@ -14,8 +13,6 @@ from shoal.model.api.routes.route import Route
 from shoal.model.api.usage import Capacity, MissingNode
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.units import format_size
-
-T = TypeVar("T")
 
 
 def add_report_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,7 +30,7 @@ def named_app(arguments: argparse.Namespace) -> str:
     return str(next(iter(names), ""))
 
 
-async def fetch(client: Client, route: Route, kind: type[T], app: str) -> T:
+async def fetch[T](client: Client, route: Route, kind: type[T], app: str) -> T:
     async with answer_within(client.url):
         return await client.get(route.path(), kind, query={"app": app})
 

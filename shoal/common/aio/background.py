@@ -3,9 +3,7 @@
 import asyncio
 from collections.abc import Coroutine
 from types import TracebackType
-from typing import Any, Self, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Self
 
 
 class TaskOwner:
@@ -43,7 +41,7 @@ class TaskOwner:
         task.add_done_callback(self._started.discard)
         return task
 
-    async def _shielded(self, work: Coroutine[Any, Any, T], name: str) -> T:
+    async def _shielded[T](self, work: Coroutine[Any, Any, T], name: str) -> T:
         """Run work in the background and await it, shielded from cancellation.
 
         A client may disconnect at any time, but its operation must not be left half done.

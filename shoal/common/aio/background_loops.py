@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import NoReturn, TypeVar
+from typing import NoReturn
 
 import structlog
 from msgspec import Struct
@@ -13,8 +13,6 @@ from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
 _log = structlog.get_logger(__name__)
-
-T = TypeVar("T")
 
 
 class RestartPolicy(Struct, frozen=True, kw_only=True):
@@ -106,7 +104,7 @@ class _Restarts:
         await asyncio.sleep(delay)
 
 
-async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
+async def in_own_task[T](run: Callable[[], Awaitable[T]]) -> T:
     """Await `run` in its own task, so an error cannot mask a cancellation.
 
     Clean-up that fails during a cancellation raises only its error, so a retry loop that
@@ -120,7 +118,7 @@ async def in_own_task(run: Callable[[], Awaitable[T]]) -> T:
     return outcome
 
 
-async def outcome_of(run: Callable[[], Awaitable[T]]) -> T | Exception:
+async def outcome_of[T](run: Callable[[], Awaitable[T]]) -> T | Exception:
     """Return the result of `run`, or the error that it raises."""
     try:
         return await run()

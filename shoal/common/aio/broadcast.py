@@ -8,13 +8,11 @@ the manager's store change feed and by the event streams of agent and manager.
 import asyncio
 from collections import deque
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from msgspec import Struct
 
 from shoal.model.errors import InvalidArgument
-
-T = TypeVar("T")
 
 
 class Relist(Struct, frozen=True):
@@ -23,13 +21,13 @@ class Relist(Struct, frozen=True):
     lost: int
 
 
-class Reader(Generic[T]):
+class Reader[T]:
     """One reader's queue: an async iterator, and a context manager that unsubscribes.
 
     A reader that reloads its state on `Relist` misses nothing, but may see an item twice.
     """
 
-    def __init__(self, broadcast: "Broadcast[T]", limit: int) -> None:
+    def __init__(self, broadcast: Broadcast[T], limit: int) -> None:
         self._broadcast = broadcast
         self._limit = limit
         self._items: deque[T] = deque()
@@ -77,7 +75,7 @@ class Reader(Generic[T]):
         self._ready.set()
 
 
-class Broadcast(Generic[T]):
+class Broadcast[T]:
     """Publishes items to all subscribed readers. Use it from one event loop only."""
 
     def __init__(self) -> None:

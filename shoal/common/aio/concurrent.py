@@ -3,12 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator, Coroutine, Iterable, Iterator
 from contextlib import asynccontextmanager, contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from shoal.model.errors import first_of
-
-K = TypeVar("K")
-T = TypeVar("T")
 
 
 @contextmanager
@@ -32,7 +29,7 @@ async def alongside(*work: Coroutine[Any, Any, object]) -> AsyncIterator[None]:
                 task.cancel()
 
 
-async def run_all(work: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+async def run_all[T](work: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     """Return the results in order. The first failure cancels the others, and is raised."""
     with first_error():
         async with asyncio.TaskGroup() as group:
@@ -40,7 +37,7 @@ async def run_all(work: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
     return [task.result() for task in tasks]
 
 
-async def run_by_key(work: Iterable[tuple[K, Coroutine[Any, Any, T]]]) -> dict[K, T]:
+async def run_by_key[K, T](work: Iterable[tuple[K, Coroutine[Any, Any, T]]]) -> dict[K, T]:
     """Like `run_all`, with each result under the key of its coroutine."""
     pairs = list(work)
     results = await run_all(coroutine for _, coroutine in pairs)

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, asynccontextmanager, contextmanag
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, ParamSpec, TypeVar
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -34,9 +34,6 @@ from shoal.model.volumes.copy_progress import (
     CopyMeter,
     CopyProgress,
 )
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 _TICKS_UNTIL_STALLED = 30
 
@@ -88,7 +85,7 @@ class CopyWatch:
             idle_seconds=0.0 if self.is_active else self.idle_seconds,
         )
 
-    async def run(self, on_tick: Callable[["CopyWatch"], None]) -> None:
+    async def run(self, on_tick: Callable[[CopyWatch], None]) -> None:
         """Look for activity until cancelled, or raise `CopyStalled`."""
         limits, tick = self.limits, (self.limits or LIMITS).stalled / _TICKS_UNTIL_STALLED
         while True:
@@ -197,7 +194,9 @@ def watching_writeback() -> AbstractContextManager[None]:
     return _watching(written_pages)
 
 
-async def in_watched_thread(work: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
+async def in_watched_thread[**P, T](
+    work: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> T:
     """Like `asyncio.to_thread`, and the thread's activity counts."""
 
     def run() -> T:
@@ -219,7 +218,7 @@ def _watching(source: Callable[[], Usages]) -> AbstractContextManager[None]:
 
 
 @contextmanager
-def _listed(items: list[T], item: T) -> Iterator[None]:
+def _listed[T](items: list[T], item: T) -> Iterator[None]:
     items.append(item)
     try:
         yield

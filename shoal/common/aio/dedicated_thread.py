@@ -11,19 +11,17 @@ import threading
 from collections.abc import Callable, Hashable
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _MAX_LOOKUPS = 64
 
 
-async def run_in_dedicated_thread(work: Callable[[], T]) -> T:
+async def run_in_dedicated_thread[T](work: Callable[[], T]) -> T:
     """Run blocking `work` in its own daemon thread, and return its result."""
     return await asyncio.wrap_future(_start(work))
 
 
-def _start(work: Callable[[], T]) -> Future[T]:
+def _start[T](work: Callable[[], T]) -> Future[T]:
     result: Future[T] = Future()
     result.set_running_or_notify_cancel()  # a caller can be cancelled, a running thread cannot
 
@@ -37,7 +35,7 @@ def _start(work: Callable[[], T]) -> Future[T]:
     return result
 
 
-class Lookups(Generic[T]):
+class Lookups[T]:
     """Asks one outside service, in at most `limit` daemon threads.
 
     Callers with the same question share a thread, also one whose caller has given up. So a

@@ -6,14 +6,12 @@ with a short deadline cannot wait for that. Only for idempotent requests.
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from shoal.common.aio.background_loops import outcome_of
 
-T = TypeVar("T")
 
-
-async def hedged(
+async def hedged[T](
     request: Callable[[], Coroutine[Any, Any, T]], interval: float, attempts: int | None = None
 ) -> T:
     """Start `request` every `interval` seconds; the first outcome wins.

@@ -2,11 +2,9 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable
-from typing import TypeVar
 
 from shoal.common.clock import monotonic
 
-T = TypeVar("T")
 _TURN_SECONDS = 0.005
 LARGE_BYTES = 32 << 10
 """JSON larger than this is validated in a thread, or it would block the event loop."""
@@ -25,7 +23,7 @@ class Pace:
             self._turn_ends = monotonic() + _TURN_SECONDS
 
 
-async def paced(items: Iterable[T]) -> AsyncIterator[T]:
+async def paced[T](items: Iterable[T]) -> AsyncIterator[T]:
     """Yield the items, with pauses for other tasks."""
     pace = Pace()
     for item in items:
@@ -33,6 +31,6 @@ async def paced(items: Iterable[T]) -> AsyncIterator[T]:
         await pace.pause()
 
 
-async def in_thread_if_large(size: int, work: Callable[[], T]) -> T:
+async def in_thread_if_large[T](size: int, work: Callable[[], T]) -> T:
     """Run `work` in a thread if its JSON input of `size` bytes is large."""
     return await asyncio.to_thread(work) if size > LARGE_BYTES else work()

@@ -6,7 +6,7 @@ process without a supervisor, or below one that gives it no counter, `beat` does
 
 import mmap
 
-_own: list["Pulse"] = []
+_own: list[Pulse] = []
 
 
 class Pulse:

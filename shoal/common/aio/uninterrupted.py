@@ -6,18 +6,14 @@ would otherwise drop work that a thread has not started yet, and every later ste
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 
 class _Closable(Protocol):
     def close(self) -> object: ...
 
 
-T = TypeVar("T")
-C = TypeVar("C", bound=_Closable)
-
-
-async def uninterrupted(work: Coroutine[Any, Any, T], patience: float | None = None) -> T:
+async def uninterrupted[T](work: Coroutine[Any, Any, T], patience: float | None = None) -> T:
     """Await `work`, deferring any cancellation until it has finished.
 
     With `patience`, the work itself is cancelled so many seconds after its caller.
@@ -37,7 +33,7 @@ async def uninterrupted(work: Coroutine[Any, Any, T], patience: float | None = N
     return task.result()
 
 
-async def open_in_thread(open_file: Callable[[], C]) -> C:
+async def open_in_thread[C: _Closable](open_file: Callable[[], C]) -> C:
     """Open a file in a thread. If the caller is cancelled meanwhile, the file is closed.
 
     With `asyncio.to_thread` it would still be opened, perhaps after the caller's cleanup, and

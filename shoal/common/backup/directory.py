@@ -88,7 +88,7 @@ class Directory:
 
     async def read(
         self, name: str, offset: int = 0, length: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         path, left = self._path / name, sys.maxsize if length is None else length
         async with self._file("read", path) as file:
             await self._call("open", file, str(path), offset)

@@ -23,7 +23,7 @@ _RETRY_SECONDS = 5
 _EXIT_SECONDS = 1.0
 _TICK_SECONDS = 1.0
 
-_silent: dict[Path, "DirectoryProcess"] = {}
+_silent: dict[Path, DirectoryProcess] = {}
 """For each silent directory, the one process that is kept to notice when it responds."""
 
 

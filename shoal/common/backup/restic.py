@@ -118,13 +118,13 @@ class Restic:
         )
         self._rank = Rank.BACKGROUND
 
-    def urgent(self) -> "Restic":
+    def urgent(self) -> Restic:
         """Return restic with the rank of a service, for work that keeps one waiting."""
         other = copy.copy(self)
         other._rank = Rank.URGENT
         return other
 
-    def with_small_packs(self) -> "Restic":
+    def with_small_packs(self) -> Restic:
         """Return restic for a link that breaks: each break loses the packs on their way."""
         other = copy.copy(self)
         other._flags = (*self._flags, f"--pack-size={_SMALL_PACK_MEBIBYTES}")

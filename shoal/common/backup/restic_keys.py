@@ -8,7 +8,6 @@ import hashlib
 import unicodedata
 from contextlib import aclosing
 from datetime import datetime
-from typing import TypeVar
 
 import msgspec
 from cryptography.exceptions import InvalidSignature
@@ -50,9 +49,6 @@ class _StoredKeyFile(_KeyFile, frozen=True, kw_only=True):
     hostname: str = "shoal"
 
 
-_File = TypeVar("_File", bound=_KeyFile)
-
-
 class JobKey:
     """A key file for a repository's master key, given as `restic cat masterkey` prints it.
 
@@ -84,7 +80,7 @@ def stored_key(master_key: bytes, passphrase: str, now: datetime) -> bytes:
     return msgspec.json.encode(_sealed(key, master_key, passphrase))
 
 
-def _sealed(key: _File, master_key: bytes, password: str) -> _File:
+def _sealed[File: _KeyFile](key: File, master_key: bytes, password: str) -> File:
     derived, nonce = _derive(key, password.encode()), random_bytes(_BLOCK)
     aes = Cipher(algorithms.AES(derived[:32]), modes.CTR(nonce)).encryptor()
     encrypted = aes.update(master_key) + aes.finalize()
@@ -110,7 +106,7 @@ def _opens_key(content: bytes, passphrase: str) -> bool:
             return False
         one_time_key = _one_time_key(_derive(key, secret), key.data[:_BLOCK])
         Poly1305.verify_tag(one_time_key, key.data[_BLOCK:-_BLOCK], key.data[-_BLOCK:])
-    except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, InvalidSignature):
+    except msgspec.MsgspecError, ValueError, TypeError, OverflowError, InvalidSignature:
         return False
     return True
 

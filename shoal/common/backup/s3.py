@@ -225,13 +225,13 @@ class Bucket:
 
     def read(
         self, name: str, offset: int = 0, length: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         end = None if length is None else offset + length
         return self._download(self._prefix + name, offset, end)
 
     async def _download(
         self, key: str, offset: int, end: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield an object's bytes from `offset` up to `end`, resuming after a failure."""
         failures, first_tag, last = 0, "", "" if end is None else str(end - 1)
         while end is None or offset < end:

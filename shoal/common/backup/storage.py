@@ -20,7 +20,7 @@ class Storage(Protocol):
 
     def read(
         self, name: str, offset: int = 0, length: int | None = None
-    ) -> AsyncGenerator[bytes, None]:
+    ) -> AsyncGenerator[bytes]:
         """Yield a file's content, or a part of it."""
         ...
 

@@ -127,7 +127,7 @@ def load_choice(config: HostConfig) -> Advertised | None:
     try:
         file = path.stat()
         return _read_cached(path, file.st_ino, file.st_mtime_ns)
-    except (FileNotFoundError, DamagedFile):
+    except FileNotFoundError, DamagedFile:
         return None
 
 

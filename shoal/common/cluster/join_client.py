@@ -12,7 +12,6 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 from cryptography import x509
@@ -73,8 +72,6 @@ _MESH_HINT = (
     ". If `shoal cluster create` made the cluster, add this host with `shoal node add`, or run"
     " `shoal cluster join-port open` and then `docker swarm join-token` again"
 )
-
-Answer = TypeVar("Answer")
 
 
 class JoiningHost(Struct, frozen=True, kw_only=True):
@@ -162,7 +159,7 @@ async def contact_manager(manager: str, token: JoinToken) -> Contact:
         return await _fetch_root(manager, token)
     try:
         return await _fetch_root(host_and_port(host, USUAL.port), token)
-    except (Unavailable, Internal):
+    except Unavailable, Internal:
         with suppress(Unavailable):
             return await _fetch_root(manager, token)
         raise
@@ -266,7 +263,7 @@ async def ask_time(
     return await _call(manager, "POST", CLOCK_PATH, body, context, ClockAnswer)
 
 
-async def _call(
+async def _call[Answer](
     manager: str,
     method: str,
     path: str,

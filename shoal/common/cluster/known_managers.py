@@ -30,7 +30,7 @@ def load_managers(state: str) -> tuple[str, ...]:
     """Return the saved addresses; () if there are none, or the file is damaged."""
     try:
         return read_json(managers_path(state), tuple[str, ...])
-    except (FileNotFoundError, DamagedFile):
+    except FileNotFoundError, DamagedFile:
         return ()
 
 

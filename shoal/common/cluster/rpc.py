@@ -6,13 +6,11 @@ and callers of `unary` get the same classes, so that neither sees status codes. 
 servers; agents and managers open channels.
 """
 
-from __future__ import annotations  # gRPC's classes are generic in its type stubs only
-
 import inspect
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import aclosing
-from typing import Any, Protocol, TypeVar, override
+from typing import Any, Protocol, override
 from urllib.parse import quote, unquote
 
 import grpc
@@ -46,10 +44,6 @@ from shoal.model.errors import (
 
 _log = structlog.get_logger(__name__)
 
-Request = TypeVar("Request")
-Response = TypeVar("Response")
-Response_co = TypeVar("Response_co", covariant=True)
-Request_contra = TypeVar("Request_contra", contravariant=True)
 
 MAX_MESSAGE_BYTES = 16 * 1024 * 1024
 """Sized for the largest message: the complete assignments of a full node."""
@@ -188,15 +182,15 @@ def _seconds(text: str | None) -> float | None:
         return None
 
 
-class UnaryMethod(Protocol[Request_contra, Response_co]):
+class UnaryMethod[Request, Response](Protocol):
     """A unary method of a gRPC stub."""
 
     def __call__(
-        self, request: Request_contra, /, *, timeout: float | None = None
-    ) -> Awaitable[Response_co]: ...
+        self, request: Request, /, *, timeout: float | None = None
+    ) -> Awaitable[Response]: ...
 
 
-async def unary(
+async def unary[Request, Response](
     method: UnaryMethod[Request, Response], request: Request, *, seconds: float
 ) -> Response:
     """Make one call with a propagated deadline; raises only `ClusterError`."""
@@ -265,7 +259,7 @@ class _AccessInterceptor(grpc.aio.ServerInterceptor):
         self._check_peer = check_peer
 
     @override
-    async def intercept_service(
+    async def intercept_service[Request, Response](
         self,
         continuation: Callable[
             [grpc.HandlerCallDetails],

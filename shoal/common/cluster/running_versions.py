@@ -56,7 +56,7 @@ def versions_on_other_nodes(config: HostConfig) -> dict[str, str]:
     try:
         identity = IdentityStore(Path(config.state, "identity")).load()
         nodes = read_json(Path(config.state, JOURNAL), _Journal).assignments
-    except (NotFound, Internal, FileNotFoundError, DamagedFile):
+    except NotFound, Internal, FileNotFoundError, DamagedFile:
         return {}
     peers = nodes.mesh.peers if identity.role is Role.MANAGER else ()
     addresses = {peer.node_id: peer.address for peer in peers}

@@ -6,7 +6,7 @@ and a message that names the field.
 
 import base64
 import re
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -16,7 +16,6 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import fold_keys
 from shoal.model.validate.limits import first_fault
 
-T = TypeVar("T", bound=msgspec.Struct)
 _NOT_UTF8 = "invalid JSON: the body is not UTF-8"
 
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]")
@@ -45,7 +44,7 @@ def check_content_type(content_type: str) -> None:
         )
 
 
-def decode(data: bytes, model: type[T]) -> T:
+def decode[T: msgspec.Struct](data: bytes, model: type[T]) -> T:
     """Decode a body as `model`.
 
     Raises:
@@ -57,7 +56,7 @@ def decode(data: bytes, model: type[T]) -> T:
     return convert(parse(data), model)
 
 
-async def decode_paced(data: bytes, model: type[T]) -> T:
+async def decode_paced[T: msgspec.Struct](data: bytes, model: type[T]) -> T:
     """Like `decode`, but without blocking the event loop."""
     return await in_thread_if_large(len(data), lambda: decode(data, model))
 
@@ -82,7 +81,7 @@ def _decode_in_pieces(data: bytes | msgspec.Raw, depth: int) -> object:
     return _DECODER.decode(data)
 
 
-def convert(raw: object, model: type[T]) -> T:
+def convert[T: msgspec.Struct](raw: object, model: type[T]) -> T:
     """Convert a decoded body to `model`; keys ignore case, and `null` means `{}`."""
     folded = fold_keys({} if raw is None else raw, model)
     try:
@@ -97,7 +96,9 @@ def convert(raw: object, model: type[T]) -> T:
     return made
 
 
-def _convert_without_line_breaks(folded: Any, path: str, model: type[T]) -> T:
+def _convert_without_line_breaks[T: msgspec.Struct](
+    folded: Any, path: str, model: type[T]
+) -> T:
     """Retry `convert` after normalizing the base64 at `path`, which Go would accept."""
     *way, last = path.split(".")
     holder = folded

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
 from itertools import chain
-from typing import TypeVar, override
+from typing import override
 
 import msgspec
 from aiohttp import web
@@ -16,8 +16,6 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.versions import Version
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.validate.limits import BODY_LIMIT
-
-T = TypeVar("T", bound=msgspec.Struct)
 
 BODY_SECONDS = 60.0
 _CHUNK_BYTES = 64 << 10
@@ -71,7 +69,7 @@ class Call:
         """Return an integer query value."""
         return query.number(self.request.query.get(name), name, default)
 
-    def json_query(self, name: str, model: type[T]) -> T:
+    def json_query[T: msgspec.Struct](self, name: str, model: type[T]) -> T:
         """Return a query value that is JSON, as `model`."""
         try:
             return msgspec.json.decode(self.text(name), type=model)
@@ -127,11 +125,11 @@ class Call:
             body.check_content_type(self.request.headers.get("Content-Type", ""))
         return data
 
-    async def body(self, model: type[T]) -> T:
+    async def body[T: msgspec.Struct](self, model: type[T]) -> T:
         """Return the JSON body as `model`."""
         return await body.decode_paced(await self.json_body(), model)
 
-    async def optional_body(self, model: type[T]) -> T | None:
+    async def optional_body[T: msgspec.Struct](self, model: type[T]) -> T | None:
         """Return the JSON body as `model`, or None if the client sent none."""
         data = self.kept_body = await self.raw_body()
         if not data.strip():
@@ -180,7 +178,7 @@ class Call:
         headers: Mapping[str, str] | None = None,
         *,
         length: int | None = None,
-    ) -> "Stream":
+    ) -> Stream:
         """Start a response, usually of unknown length; its headers are sent at once."""
         response = web.StreamResponse(
             headers={**self._headers, **(headers or {}), "Content-Type": content_type}
@@ -226,7 +224,7 @@ class Call:
         connection.send_head(f"{head}\r\n\r\n".encode())
         return connection
 
-    def take_over(self) -> "RawConnection":
+    def take_over(self) -> RawConnection:
         """Take over the connection without any response yet, for a proxy."""
         protocol = self.request.protocol
         transport = self.request.transport

@@ -60,7 +60,7 @@ class Exchange:
         self._upload_error: Exception | None = None
         self._is_sent = False
 
-    async def start(self, head: bytes, request: Request) -> "Response":
+    async def start(self, head: bytes, request: Request) -> Response:
         """Send the request, and wait for the head of the response."""
         if self.reader.at_eof() or self.writer.is_closing():
             raise RequestUnread(f"{self.server} closed the connection")
@@ -79,7 +79,7 @@ class Exchange:
             await self._upload  # the caller's bytes must follow the body
         return response
 
-    async def next_response(self) -> "Response":
+    async def next_response(self) -> Response:
         """Wait for the head of the response to the next pipelined GET."""
         return Response(self, await self._read_head(), "GET")
 
@@ -291,7 +291,7 @@ class Client:
             except msgspec.DecodeError as error:
                 raise Unavailable(f"{self._server} sent invalid JSON: {error}") from error
 
-    async def pipeline(self, targets: Sequence[str]) -> AsyncGenerator[Fetched, None]:
+    async def pipeline(self, targets: Sequence[str]) -> AsyncGenerator[Fetched]:
         """Send several GETs at once on one connection, and yield their responses in order.
 
         A server may close the connection after any response; the next then raises Unavailable.

@@ -35,7 +35,7 @@ class ClientConnections(web.Server):
     """The connection factory of one listener."""
 
     @override
-    def __call__(self) -> "ClientConnection":
+    def __call__(self) -> ClientConnection:
         return ClientConnection(self)
 
     @override

@@ -56,11 +56,11 @@ class Filters:
         """Return all values of a key; () if it was not given."""
         return self._values.get(key, ())
 
-    def with_values(self, key: str, *values: str) -> "Filters":
+    def with_values(self, key: str, *values: str) -> Filters:
         """Return these filters with additional values for a key."""
         return Filters({**self._values, key: (*self.get(key), *values)})
 
-    def in_lower_case(self, *keys: str) -> "Filters":
+    def in_lower_case(self, *keys: str) -> Filters:
         """Return these filters with the values of some keys in lower case."""
         lowered = {key: tuple(map(str.lower, self.get(key))) for key in keys if key in self}
         return Filters(self._values | lowered)

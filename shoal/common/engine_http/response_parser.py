@@ -144,7 +144,7 @@ def parse_error(status: int, content: bytes) -> ErrorBody:
     """Decode the body of an error response, which is JSON or plain text."""
     try:
         body = msgspec.json.decode(content, type=ErrorBody)
-    except (msgspec.MsgspecError, UnicodeError):
+    except msgspec.MsgspecError, UnicodeError:
         text = printable(content.decode(errors="replace"))
         body = ErrorBody(text or f"HTTP status {status}")
     return msgspec.structs.replace(body, code=body.code or docker_code(body.all_lines))

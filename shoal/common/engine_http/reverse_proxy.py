@@ -160,7 +160,7 @@ async def _copy_response(client: Downstream, reader: asyncio.StreamReader) -> No
     try:
         while data := await reader.read(_CHUNK):
             await client.write(data)
-    except (ConnectionError, OSError):
+    except ConnectionError, OSError:
         _log.debug("forwarded connection broken")
 
 
@@ -170,5 +170,5 @@ async def _copy_input(client: Downstream, upstream: Upstream, *, upgraded: bool)
             await upstream.send(data)
         if upgraded:
             upstream.end()
-    except (ConnectionError, OSError):
+    except ConnectionError, OSError:
         _log.debug("forwarded connection broken")

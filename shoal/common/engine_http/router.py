@@ -2,7 +2,6 @@
 
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from functools import partial
-from typing import TypeVar
 
 from aiohttp import web
 from msgspec.structs import asdict, replace
@@ -14,7 +13,6 @@ from shoal.model.api.routes.table import ROUTES
 Handler = Callable[[Call], Awaitable[web.StreamResponse]]
 LoadFeature = Callable[[], Awaitable[Iterable[object]]]
 """Imports a feature and returns the objects that hold its handlers."""
-Method = TypeVar("Method", bound=Callable[..., Awaitable[web.StreamResponse]])
 
 
 class BoundRoute(Route, frozen=True, kw_only=True):
@@ -23,7 +21,9 @@ class BoundRoute(Route, frozen=True, kw_only=True):
     handler: Handler
 
 
-def handles(*routes: Route, stream: bool = False) -> Callable[[Method], Method]:
+def handles[Method: Callable[..., Awaitable[web.StreamResponse]]](
+    *routes: Route, stream: bool = False
+) -> Callable[[Method], Method]:
     """Mark a method as the handler of these routes, for `Router.bind_all`.
 
     With `stream`, the handler is cancelled when the client disconnects, even for a

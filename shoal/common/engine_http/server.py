@@ -221,7 +221,7 @@ class EngineServer:
 
 async def _result_or_error(
     run: RunHandler, route: BoundRoute, call: Call
-) -> "web.StreamResponse | Exception":
+) -> web.StreamResponse | Exception:
     """Return a handler's response or its exception, which must not end the task group."""
     try:
         return await run(route, call)

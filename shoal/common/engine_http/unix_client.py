@@ -7,7 +7,7 @@ HEAD are repeated once. For any other request the error says that the outcome is
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from pathlib import Path
-from typing import TypeVar, override
+from typing import override
 
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.clock import monotonic
@@ -16,8 +16,6 @@ from shoal.common.engine_http.client_request import Header, Request
 from shoal.common.engine_http.idle_connection import IdleConnection
 from shoal.common.linux.process_memory import limit_read_size
 from shoal.model.errors import Unavailable
-
-T = TypeVar("T")
 
 LOCAL_API = "the API of this host"
 LOCAL_MANAGER = "the manager of this host"
@@ -116,7 +114,7 @@ def no_answer(server: str) -> NoAnswer:
     return NoAnswer(f"{server} does not respond; try again in a moment", retry_after=1)
 
 
-async def connect_with_retries(
+async def connect_with_retries[T](
     connect: Callable[[], Awaitable[T]],
     server: str = LOCAL_API,
     wait_seconds: Callable[[], float] = lambda: _START_SECONDS,

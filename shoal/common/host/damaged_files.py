@@ -193,7 +193,7 @@ class DamagedFiles:
                 continue
             try:
                 note = read_json(directory / _NOTE, HostProblem)
-            except (DamagedFile, OSError):
+            except DamagedFile, OSError:
                 note = HostProblem(
                     id="",
                     kind=ProblemKind.CANNOT_START,

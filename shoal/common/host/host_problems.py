@@ -109,7 +109,7 @@ class HostProblems:
         """Return the problems, ordered by ID."""
         try:
             names = os.listdir(self._directory)  # much cheaper than `glob`, and called often
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             return ()
         files = (self._directory / name for name in names if name.endswith(".json"))
         found = filter(None, map(_read, files))

@@ -7,7 +7,6 @@ in etcd's directory, so it is deleted when the node is demoted.
 import os
 import sys
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
@@ -23,8 +22,6 @@ from shoal.model.releases import (
     MemberFormat,
     Release,
 )
-
-T = TypeVar("T")
 
 REFUSED_STATUS = os.EX_CONFIG
 """Exit status for an incompatible version, checked by the unit and the package's `preinst`."""
@@ -75,10 +72,10 @@ def _member_path(state: str) -> Path:
     return Path(state) / "etcd" / "format.json"
 
 
-def _load(path: Path, kind: type[T]) -> T | None:
+def _load[T](path: Path, kind: type[T]) -> T | None:
     try:
         return read_json(path, kind)
-    except (OSError, DamagedFile):
+    except OSError, DamagedFile:
         return None  # such as an empty file after a power cut; the next start writes it again
 
 

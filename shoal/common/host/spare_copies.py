@@ -154,13 +154,13 @@ class VitalFiles(NamedTuple):
             return b""
         try:
             return hashlib.sha256(read_checked(self.witness, bytes)).digest()
-        except (FileNotFoundError, DamagedFile):
+        except FileNotFoundError, DamagedFile:
             return b""
 
     def _load_spare(self) -> _Spare | None:
         try:
             spare = read_checked(self.spare, _decode)
-        except (FileNotFoundError, DamagedFile):
+        except FileNotFoundError, DamagedFile:
             return None
         return spare if spare.contents.keys() == {file.name for file in self.parsers} else None
 

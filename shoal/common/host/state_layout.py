@@ -9,7 +9,6 @@ from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase
 from pathlib import Path
 from shlex import quote
-from typing import TypeAlias
 
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile
@@ -17,7 +16,7 @@ from shoal.model.api.host_problems import Remedy
 from shoal.model.api.problems import Severity
 from shoal.model.nodes.state_records import ANY_ID
 
-_Tree: TypeAlias = Mapping[str, "_Tree | None"]
+type _Tree = Mapping[str, _Tree | None]
 """By a pattern for its name: a directory's entries, or None for a regular file."""
 
 _LOG: _Tree = dict.fromkeys(("log", "log.[0-9]*", "cut", "forwarded"))

@@ -10,13 +10,10 @@ import shutil
 import stat
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
 from shoal.model.errors import ClusterError, FailedPrecondition
-
-T = TypeVar("T")
 
 _NOT_THE_FILES_FAULT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 
@@ -30,7 +27,7 @@ class DamagedFile(FailedPrecondition):
         self.cause = cause
 
 
-def read_checked(file: Path, parse: Callable[[bytes], T], limit: int = -1) -> T:
+def read_checked[T](file: Path, parse: Callable[[bytes], T], limit: int = -1) -> T:
     """Return what `parse` makes of a file, or of its first `limit` bytes.
 
     `parse` rejects content with ValueError or a ClusterError.
@@ -59,7 +56,7 @@ def read_checked(file: Path, parse: Callable[[bytes], T], limit: int = -1) -> T:
     return parse_checked(file, content, parse)
 
 
-def read_json(file: Path, kind: type[T]) -> T:
+def read_json[T](file: Path, kind: type[T]) -> T:
     """Return a JSON file's content as `kind`; raises as `read_checked` does."""
     return read_checked(file, lambda content: msgspec.json.decode(content, type=kind))
 
@@ -75,7 +72,7 @@ def check_start(file: Path, start: bytes = b"") -> None:
         read_checked(file, check, len(start) + 1)
 
 
-def parse_checked(file: Path, content: bytes, parse: Callable[[bytes], T]) -> T:
+def parse_checked[T](file: Path, content: bytes, parse: Callable[[bytes], T]) -> T:
     """Parse the content of `file`; DamagedFile if `parse` rejects it."""
     try:
         parsed = parse(content)

@@ -4,14 +4,9 @@ They raise OSError. Imports only the standard library, because isolated programs
 `typing` and `signal` would double the time in which those start.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from typing import Final
+lazy from typing import Final
 
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
 

@@ -10,7 +10,6 @@ import os
 import socket
 import time
 from collections.abc import Callable, Iterator
-from typing import TypeVar
 
 import structlog
 
@@ -18,7 +17,6 @@ _log = structlog.get_logger(__name__)
 
 _RETURN_TRIES, _RETURN_PAUSE_SECONDS = 100, 0.05
 _SIOCGSKNS = 0x894C
-T = TypeVar("T")
 
 
 def enter(descriptor: int) -> None:
@@ -65,7 +63,7 @@ def open_socket_beside(sibling: int, family: int, kind: int) -> socket.socket:
     return run_beside(sibling, lambda: socket.socket(family, kind | flags))
 
 
-def run_beside(sibling: int, work: Callable[[], T]) -> T:
+def run_beside[T](sibling: int, work: Callable[[], T]) -> T:
     """Call a function in the namespace of a socket."""
     with _namespace_of(sibling) as descriptor, in_namespace(descriptor):
         return work()

@@ -52,7 +52,7 @@ async def ask_helper(
         raise fail(f"failed with exit status {status}")
     try:
         answer = msgspec.convert(fold_keys(msgspec.json.decode(output), _Answer), _Answer)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):  # may quote the output
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:  # may quote the output
         reason = "did not print JSON with Username and Secret"
         raise fail(reason) from None
     if answer.username == _IS_IDENTITY_TOKEN:

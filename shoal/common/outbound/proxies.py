@@ -62,7 +62,7 @@ def _matches(host: str, entry: str) -> bool:
     if address is not None:
         try:
             return address in ip_network(entry, strict=False)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return False
     suffix = entry.removeprefix("*")
     return host.endswith(suffix if suffix.startswith(".") else f".{suffix}") or host == suffix

@@ -12,5 +12,5 @@ def retry_after_seconds(headers: Mapping[str, str]) -> float | None:
     try:
         retry_at, now = (parsedate_to_datetime(date) for date in (text, headers["Date"]))
         return max(0.0, (retry_at - now).total_seconds())
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return None

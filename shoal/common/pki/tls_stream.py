@@ -8,13 +8,12 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 
 _log = structlog.get_logger(__name__)
 
-T = TypeVar("T")
 
 _CHUNK = 1 << 16
 _LINGER_SECONDS = 2.0
@@ -108,12 +107,12 @@ class TlsStream:
                 self._writer.write_eof()
                 while await self._reader.read(_CHUNK):
                     pass
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             _log.debug("client disconnected before the end of the response")
         finally:
             self._writer.close()
 
-    async def _run_step(self, step: Callable[[], T], *, default: T) -> T:
+    async def _run_step[T](self, step: Callable[[], T], *, default: T) -> T:
         """Retry an OpenSSL call as input arrives; return `default` on disconnect."""
         while True:
             try:

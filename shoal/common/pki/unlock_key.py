@@ -19,7 +19,7 @@ def parse_unlock_key(text: str) -> bytes:
     encoded = text.strip().removeprefix(_PREFIX)
     try:
         key = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         key = b""
     if not text.strip().startswith(_PREFIX) or len(key) != KEY_BYTES:
         raise InvalidArgument(

@@ -64,10 +64,10 @@ class _Member(tarfile.TarInfo):
 
     @classmethod
     @override
-    def fromtarfile(cls, tarfile_: tarfile.TarFile) -> "_Member":
+    def fromtarfile(cls, tarfile_: tarfile.TarFile) -> _Member:
         try:
             return super().fromtarfile(tarfile_)
-        except (tarfile.EOFHeaderError, tarfile.EmptyHeaderError):  # type: ignore[attr-defined]
+        except tarfile.EOFHeaderError, tarfile.EmptyHeaderError:  # type: ignore[attr-defined]
             raise
         except tarfile.HeaderError as error:
             raise Refused(f"its archive has a broken header: {error}") from error

@@ -30,7 +30,7 @@ class Role(StrEnum):
     DEPLOYER = "deployer"
     ADMIN = "admin"
 
-    def includes(self, other: "Role") -> bool:
+    def includes(self, other: Role) -> bool:
         order = list(Role)
         return order.index(self) >= order.index(other)
 

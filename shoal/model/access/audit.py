@@ -58,7 +58,7 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
         names = self.role.partition(_OF)[2]
         return tuple(names.split(",")) if names else ()
 
-    def limited_to(self, app: str) -> "Caller":
+    def limited_to(self, app: str) -> Caller:
         """Return the caller as a deployer of one app."""
         return replace(self, role=role_text("deployer", [app]))
 

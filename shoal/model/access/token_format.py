@@ -99,6 +99,6 @@ def parse_token(text: str, source: TokenSource = IN_VARIABLE) -> Token:
         content = reader.decompress(packed, _MAX_BYTES)
         if reader.eof and not reader.unused_data:
             return msgspec.json.decode(content, type=Token)
-    except (ValueError, zlib.error, msgspec.DecodeError, RecursionError):
+    except ValueError, zlib.error, msgspec.DecodeError, RecursionError:
         pass
     raise InvalidArgument(f"{place} is truncated or damaged ({len(word)} characters): {advice}")

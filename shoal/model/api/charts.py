@@ -47,7 +47,7 @@ class Usage(msgspec.Struct, array_like=True, gc=False):
     errors: float = 0
     restarts: float = 0
 
-    def __add__(self, other: "Usage") -> "Usage":
+    def __add__(self, other: Usage) -> Usage:
         pairs = zip(msgspec.structs.astuple(self), msgspec.structs.astuple(other), strict=True)
         return Usage(*map(sum, pairs))
 

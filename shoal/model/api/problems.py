@@ -213,7 +213,7 @@ class ComposeEdit(FullJSON, frozen=True, kw_only=True):
     old: str = ""
     adds: bool = False
 
-    def of(self, app: str, service: str) -> "ComposeEdit":
+    def of(self, app: str, service: str) -> ComposeEdit:
         return replace(self, app=app, service=service)
 
 

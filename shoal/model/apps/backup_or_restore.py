@@ -145,7 +145,7 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
         """How long the rollout waits for its backup; None if it waits until that ends."""
         return timedelta(seconds=self.wait_seconds) if self.wait_seconds else None
 
-    def after_wait(self, limit: timedelta) -> "DataWork":
+    def after_wait(self, limit: timedelta) -> DataWork:
         """Return the work once its backup has missed the limit."""
         waited = wait_text(limit.total_seconds())
         delay = (self.began_at or self.created_at) - self.created_at
@@ -159,7 +159,7 @@ class DataWork(KeyedObject, frozen=True, kw_only=True, gc=False):
             error = f"it took more than {waited}"
         return self.after_backup(f"{error}. {LONGER_WAIT}")
 
-    def after_backup(self, error: str = "") -> "DataWork":
+    def after_backup(self, error: str = "") -> DataWork:
         """Return the work once its backup is complete, or has failed."""
         if not error:
             return replace(self, stage=Stage.SWAP if self.job else Stage.READY)

@@ -22,7 +22,7 @@ class ProjectOrigin(SwarmJSON, frozen=True, kw_only=True):
     directory: str
     repository: str = ""
 
-    def is_same_project(self, other: "ProjectOrigin") -> bool:
+    def is_same_project(self, other: ProjectOrigin) -> bool:
         if self.repository and other.repository:
             return self.repository == other.repository
         return self.directory == other.directory

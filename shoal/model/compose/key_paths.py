@@ -2,14 +2,13 @@
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import with_suggestion
 
-T = TypeVar("T")
 KeyPath = tuple[str | int, ...]
 Convert = Callable[[Any], Any]
 """Converts a value, or raises ValueError with a message for the user."""
@@ -54,7 +53,7 @@ class WithWarning(msgspec.Struct, frozen=True):
     warning: str
 
 
-class Rules(Generic[T]):
+class Rules[T]:
     """A tree of rules by key pattern; `*` matches any key and `[]` any list item."""
 
     def __init__(self, by_pattern: Mapping[str, T]) -> None:
@@ -66,7 +65,7 @@ class Rules(Generic[T]):
                 groups.setdefault(first, {})[rest] = rule
         self.children = {key: Rules(group) for key, group in groups.items()}
 
-    def below(self, key: str) -> "Rules[T]":
+    def below(self, key: str) -> Rules[T]:
         return self.children.get(key) or self.children.get(_ANY_KEY) or Rules({})
 
 

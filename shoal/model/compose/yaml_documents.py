@@ -89,7 +89,7 @@ class _Node(msgspec.Struct, gc=False):
     """
 
     event: _Event
-    items: tuple["_Node", ...] = ()
+    items: tuple[_Node, ...] = ()
     values: int = 1
     characters: int = 0
 

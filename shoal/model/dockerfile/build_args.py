@@ -48,7 +48,7 @@ class BuildArgs:
         self._declared: dict[str, str | None] = {}
         self._used: set[str] = set()
 
-    def for_next_stage(self) -> "BuildArgs":
+    def for_next_stage(self) -> BuildArgs:
         """Return the arguments for the next stage, which must declare them again."""
         next_stage = BuildArgs(self._given_values, self._automatic)
         next_stage._global, next_stage._used = self._global, self._used

@@ -349,7 +349,7 @@ def _parse_json_array(text: str) -> tuple[str, ...] | None:
         return None
     try:
         found = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if not all(isinstance(word, str) for word in found):
         raise InvalidArgument(

@@ -69,7 +69,7 @@ class Reference(msgspec.Struct, frozen=True, kw_only=True):
         """The shortest form that parses to the same reference, for display."""
         return self.familiar_name + self._suffix()
 
-    def tagged(self) -> "Reference":
+    def tagged(self) -> Reference:
         """Return the reference with the tag `latest` if it has neither tag nor digest."""
         if self.tag is not None or self.digest is not None:
             return self

@@ -8,7 +8,7 @@ decoded. Maps whose keys are user data (labels, sysctls) keep their keys.
 import types
 from collections.abc import Callable, Mapping
 from functools import lru_cache
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Union, get_args, get_origin
 
 import msgspec
 
@@ -78,10 +78,7 @@ class FullJSON(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """Base class of JSON objects that always include every field."""
 
 
-T = TypeVar("T")
-
-
-def always(value: T) -> T:
+def always[T](value: T) -> T:
     """Return a default that is still encoded; msgspec omits other defaults."""
 
     def make() -> T:

@@ -8,7 +8,7 @@ with a credential helper, others omit the padding or use the alphabet with `+` a
 import base64
 import binascii
 from collections.abc import Mapping
-from typing import TypeVar, override
+from typing import override
 
 import msgspec
 
@@ -16,7 +16,6 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 from shoal.model.formats.json_names import fold_keys
 
-T = TypeVar("T")
 _DOCKER_HUB = frozenset({"index.docker.io", "registry-1.docker.io", DEFAULT_DOMAIN})
 _TO_URL_SAFE = str.maketrans("+/", "-_")
 # COMPAT(stored 0.2): Logins that versions up to 0.2.0 stored lack this field.
@@ -108,7 +107,7 @@ def registry_of(address: str) -> str:
     return DEFAULT_DOMAIN if not host or host.lower() in _DOCKER_HUB else host
 
 
-def _decode(header: str, kind: type[T], name: str) -> T | None:
+def _decode[T](header: str, kind: type[T], name: str) -> T | None:
     text = header.strip().rstrip("=").translate(_TO_URL_SAFE)
     if not text:
         return None

@@ -137,5 +137,5 @@ def _compile_backtracking(pattern: str) -> Any:
 
     try:
         return regex.compile(pattern, cache_pattern=False)
-    except (regex.error, OverflowError, RecursionError):
+    except regex.error, OverflowError, RecursionError:
         return None

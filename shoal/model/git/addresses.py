@@ -33,7 +33,7 @@ class Address(NamedTuple):
     user: str
     path: str
 
-    def join(self, url: str) -> "Address":
+    def join(self, url: str) -> Address:
         """Return the address of a submodule.
 
         >>> parse_address("git@example.com:acme/shop.git").join("../lib.git").url

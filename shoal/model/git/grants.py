@@ -43,7 +43,7 @@ class Grant(FullJSON, frozen=True, kw_only=True):
             return f"the login for {self.name}"
         return f"the {self.kind.replace('-', ' ')} {self.argument}"
 
-    def covers(self, other: "Grant") -> bool:
+    def covers(self, other: Grant) -> bool:
         rights = "r" if other.mode == READ_ONLY else other.mode
         return self.key == other.key and set(rights) <= set(self.mode)
 

@@ -95,7 +95,7 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
     risks: tuple[StoredRisk, ...] = ()
     had_services: bool = False
     inputs: str = ""
-    earlier: "GitBranch | None" = None
+    earlier: GitBranch | None = None
     tried: str = ""
 
     @property
@@ -103,7 +103,7 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
         return self.app != self.source
 
     @property
-    def reported(self) -> "GitBranch":
+    def reported(self) -> GitBranch:
         """A failure is reported until a newer commit is known to touch the app."""
         return self.earlier if self.earlier is not None and self.earlier.failures else self
 

@@ -61,10 +61,10 @@ class Router(msgspec.Struct, frozen=True, kw_only=True):
     observability: Options | None = None
     redirects_to: str = ""
     domain: DomainRoute | None = None
-    peers: tuple["Router", ...] = ()
+    peers: tuple[Router, ...] = ()
 
     @property
-    def without_peers(self) -> "Router":
+    def without_peers(self) -> Router:
         """The router for a comparison of the requests that it takes, and their backend."""
         return replace(self, peers=())
 

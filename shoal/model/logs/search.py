@@ -142,7 +142,7 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             return False
         return (not self.services or service in self.services) and self.task in ("", task)
 
-    def hides(self, line: "LogEntry") -> bool:
+    def hides(self, line: LogEntry) -> bool:
         return line.time < self.since.get(line.task.partition(".")[0], "")
 
     def includes_time(self, time: str) -> bool:

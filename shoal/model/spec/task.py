@@ -17,9 +17,9 @@ class Privileges(SwarmJSON, frozen=True, kw_only=True):
     """Security options of a container."""
 
     credential_spec: Mapping[str, str] | None = always(None)
-    selinux_context: "SELinuxContext | None" = always(None)
-    seccomp: "SeccompOpts | None" = None
-    app_armor: "AppArmorOpts | None" = None
+    selinux_context: SELinuxContext | None = always(None)
+    seccomp: SeccompOpts | None = None
+    app_armor: AppArmorOpts | None = None
     no_new_privileges: bool = always(False)
 
 

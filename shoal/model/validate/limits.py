@@ -42,7 +42,7 @@ def _is_harmless(value: msgspec.Struct) -> bool:
     """Fast path: whether the encoded JSON contains none of `_SUSPECTS`."""
     try:
         text = msgspec.json.encode(value).translate(_DIGITS_AS_ZERO)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return False
     return all(suspect not in text for suspect in _SUSPECTS)  # a regex takes 20 ms per megabyte
 

@@ -5,20 +5,20 @@ still be able to scale that service and update its image.
 """
 
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
 from shoal.model.errors import InvalidArgument, Unimplemented
 
-Spec = TypeVar("Spec", bound=msgspec.Struct)
 
-
-def check_update(spec: Spec, stored: Spec, check: Callable[[Spec], None]) -> None:
+def check_update[Spec: msgspec.Struct](
+    spec: Spec, stored: Spec, check: Callable[[Spec], None]
+) -> None:
     """Run `check` on `spec`, ignoring unchanged fields that were already invalid."""
     try:
         check(spec)
-    except (InvalidArgument, Unimplemented):
+    except InvalidArgument, Unimplemented:
         kept = _invalid_fields(stored, check)
         wanted = msgspec.to_builtins(spec)
         for path, value in kept.items():
@@ -28,7 +28,9 @@ def check_update(spec: Spec, stored: Spec, check: Callable[[Spec], None]) -> Non
         check(msgspec.convert(wanted, type(spec)))
 
 
-def _invalid_fields(stored: Spec, check: Callable[[Spec], None]) -> dict[str, Any]:
+def _invalid_fields[Spec: msgspec.Struct](
+    stored: Spec, check: Callable[[Spec], None]
+) -> dict[str, Any]:
     """Return the values that make a stored spec invalid, by path."""
     rest = msgspec.to_builtins(stored)
     found: dict[str, Any] = {}

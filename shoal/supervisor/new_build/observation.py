@@ -51,7 +51,7 @@ def observe(config: HostConfig, *, counts_etcd: bool) -> Observation:
 def read_pids(config: HostConfig) -> Pids | None:
     try:
         return msgspec.json.decode(Path(config.run, "pids.json").read_bytes(), type=Pids)
-    except (FileNotFoundError, msgspec.DecodeError):
+    except FileNotFoundError, msgspec.DecodeError:
         return None
 
 
@@ -68,7 +68,7 @@ def _runs_this_build(pid: int) -> bool | None:
     """None if the process has ended."""
     try:
         command = Path(f"/proc/{pid}/cmdline").read_bytes()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     return command.startswith(f"{sys.prefix}/".encode()) if command else None
 

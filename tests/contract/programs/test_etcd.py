@@ -75,7 +75,7 @@ class Node:
         self.group = EtcdMembership(kv)
         self.said: list[str] = []
 
-    async def join(self, at: "Node") -> None:
+    async def join(self, at: Node) -> None:
         await self.member.join(at.group, self.said.append)
 
 

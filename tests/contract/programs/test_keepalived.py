@@ -41,7 +41,7 @@ def ip(netns: str, *commands: str) -> str:
 class Node:
     """A network namespace with one interface, and its keepalived."""
 
-    def __init__(self, lan: "Lan", index: int) -> None:
+    def __init__(self, lan: Lan, index: int) -> None:
         self.lan, self.netns = lan, f"{lan.name}-{index}"
         self.plan = FloatingPlan(address=ADDRESS, candidates=CANDIDATES, own=index)
         self.own = CANDIDATES[index]

@@ -31,7 +31,7 @@ _MAY_BE_EMPTY = {
 def content_of(file: Path) -> bytes | None:
     try:
         return read_checked(file, bytes)
-    except (FileNotFoundError, DamagedFile):
+    except FileNotFoundError, DamagedFile:
         return None
 
 

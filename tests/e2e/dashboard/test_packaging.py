@@ -36,7 +36,7 @@ def checkout(tmp_path: Path) -> Path:
     return copy
 
 
-def attempt(project: Path, kind: str) -> "subprocess.CompletedProcess[str]":
+def attempt(project: Path, kind: str) -> subprocess.CompletedProcess[str]:
     """Call the build backend as pip does."""
     return subprocess.run(
         [sys.executable, "-c", f"import build_backend; build_backend.build_{kind}('dist')"],

@@ -239,7 +239,7 @@ def create_a_token(dashboard: Dashboard) -> str:
     return token
 
 
-def as_ci(cluster: Cluster, token: str, *words: str) -> "subprocess.CompletedProcess[str]":
+def as_ci(cluster: Cluster, token: str, *words: str) -> subprocess.CompletedProcess[str]:
     """Run `shoal` with nothing but the token."""
     environment = {"PATH": os.environ["PATH"], "SHOAL_TOKEN": token}
     command = [*cluster.shoal, *words]

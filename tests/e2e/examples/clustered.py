@@ -173,7 +173,7 @@ class ClusteredScenario:
         self.example.log(f"the longest pause was {writer.longest_pause:.1f} s")
         self.acknowledged |= self.promised(writer)
 
-    def execute(self, service: str, *words: str) -> "subprocess.CompletedProcess[str]":
+    def execute(self, service: str, *words: str) -> subprocess.CompletedProcess[str]:
         node = self.example.node_of(service)
         return self.example.cluster.run(node, "exec", self._container(node, service), *words)
 

@@ -54,7 +54,7 @@ class Example:
     def log(self, text: str) -> None:
         print(f"[{time.monotonic() - self._began:4.0f} s] {text}", flush=True)
 
-    def run(self, *words: str) -> "subprocess.CompletedProcess[str]":
+    def run(self, *words: str) -> subprocess.CompletedProcess[str]:
         """Run a program in the folder, without a terminal. `stdout` has all of its output."""
         variables = {
             "PATH": os.environ["PATH"],

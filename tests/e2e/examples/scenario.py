@@ -3,12 +3,9 @@
 import itertools
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TypeVar
 
 from tests.e2e.examples.example import PATIENCE, Example
 from tests.polling import eventually
-
-T = TypeVar("T")
 
 
 class Scenario(ABC):
@@ -91,7 +88,7 @@ class Scenario(ABC):
         self.write(node, value)
         self.acknowledged.add(value)
 
-    def patiently(self, request: Callable[[str], T], node: str) -> T:
+    def patiently[T](self, request: Callable[[str], T], node: str) -> T:
         """Repeat a request until it succeeds."""
 
         def attempt() -> T | OSError:

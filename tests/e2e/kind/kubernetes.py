@@ -63,7 +63,7 @@ class Kubernetes:
             )
             self.kind.shell(node, script)
 
-    def run(self, *words: str, stdin: str = "") -> "subprocess.CompletedProcess[str]":
+    def run(self, *words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Run kubectl with the kubeconfig that kind wrote, which names a loopback port."""
         inside = ("ip", "netns", "exec", self.kind.host.hosts["m1"]["netns"])
         cache = self._kubectl.with_name("cache")

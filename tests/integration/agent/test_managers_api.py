@@ -89,7 +89,7 @@ async def first_status(port: int, lab: Lab, manager: NodeID) -> int:
             return await ask(port, lab, manager)
         except aiohttp.ClientConnectorCertificateError:
             raise
-        except (aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError):
+        except aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError:
             return None
 
     return await until(status, seconds=10)
@@ -99,7 +99,7 @@ async def until_closed(port: int, lab: Lab, manager: NodeID) -> None:
     async def is_closed() -> bool:
         try:
             assert await ask(port, lab, manager) in (200, 403)
-        except (aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError):
+        except aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError:
             return True
         return False
 

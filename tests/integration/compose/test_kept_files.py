@@ -75,7 +75,7 @@ class Shop:
         self._cluster = cluster
         self._sealer = cluster.manager.sealer
 
-    async def deploy(self) -> "Shop":
+    async def deploy(self) -> Shop:
         project = loaded(FILES)
         assert (
             await self._cluster.deploy(

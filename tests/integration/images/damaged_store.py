@@ -20,7 +20,7 @@ class Host:
         self.images = self.state / "images"
         self.damaged = DamagedFiles(self.state, self.run)
 
-    async def start(self, used=()) -> "Host":
+    async def start(self, used=()) -> Host:
         """Open the store as the agent does; containers use the images `used`."""
         files = StateFiles(self.run / "unwritten", self.damaged)
         settings = ImageSettings(platform="linux/amd64")

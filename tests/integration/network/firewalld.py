@@ -100,7 +100,7 @@ def firewalld(
 @contextlib.contextmanager
 def _running(
     words: list[str], environment: dict[str, str]
-) -> Iterator["subprocess.Popen[bytes]"]:
+) -> Iterator[subprocess.Popen[bytes]]:
     with subprocess.Popen(words, env=environment, stderr=subprocess.DEVNULL) as started:
         try:
             yield started
@@ -108,7 +108,7 @@ def _running(
             started.terminate()
 
 
-def _await_state(made: Firewalld, guard: "subprocess.Popen[bytes]", log: Path) -> None:
+def _await_state(made: Firewalld, guard: subprocess.Popen[bytes], log: Path) -> None:
     def told() -> str:
         return log.read_text() if log.exists() else ""
 

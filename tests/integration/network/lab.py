@@ -274,7 +274,7 @@ async def reaches(client: Endpoint, address: str, port: int = 80) -> bool:
     """Return whether a container gets a response within half a second."""
     try:
         await ask(client.netns_path, address, port, within=0.5)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return True
 

@@ -134,7 +134,7 @@ async def running_mesh(directory: Path) -> AsyncIterator[MeshHosts]:
 async def answers(path: Path | str, address: str, port: int, within: float = 0.5) -> bool:
     try:
         await ask(path, address, port, within)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return True
 

@@ -143,7 +143,7 @@ def device(host: str, slot: int = 0) -> str:
 async def reaches(client: Endpoint, address: str = "10.50.0.11", within: float = 1) -> bool:
     try:
         await ask(client.netns_path, address, 80, within)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return True
 

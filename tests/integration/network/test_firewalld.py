@@ -76,7 +76,7 @@ async def test_networking_works_with_firewalld_and_after_its_reload(
     async def leads_out(client: Endpoint) -> bool:
         try:
             found = await ask(client.netns_path, ADDRESSES[OUTSIDE], 7000, within=1)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             return False
         return found[0] == "outside"
 

@@ -158,7 +158,7 @@ async def _works(one: Endpoint, two: Endpoint) -> bool:
         await ask(namespace("b"), one.default_interface.ipv4, 80, within=0.3)
         await ask(namespace("b"), one.default_interface.ipv6, 80, within=0.3)
         await ask(namespace(OUTSIDE), ADDRESSES["a"], 8080, within=0.3)
-    except (OSError, TimeoutError):
+    except OSError, TimeoutError:
         return False
     return "ta-l" in in_host("a", "ip", "-o", "link")
 

@@ -323,7 +323,7 @@ async def test_damage_is_repaired_within_two_seconds(
         await ask(one.netns_path, "fd50::b", 80)
 
 
-def _is(state: "object", before: list[list[str]]) -> bool:
+def _is(state: object, before: list[list[str]]) -> bool:
     assert callable(state)
     try:
         return [sorted(output.splitlines()) for output in state()] == before

@@ -67,7 +67,7 @@ class End:
         if failed:
             raise failed[0]
 
-    def apply(self, *others: "End") -> None:
+    def apply(self, *others: End) -> None:
         wanted = TunnelSpec(
             subnet=lab.SUBNETS[self.host],
             mtu=1440,

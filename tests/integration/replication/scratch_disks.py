@@ -18,7 +18,7 @@ class ScratchDisk:
     def __init__(self, directory: Path) -> None:
         self._directory, self._file = directory, directory.with_suffix(".disk")
 
-    async def __aenter__(self) -> "ScratchDisk":
+    async def __aenter__(self) -> ScratchDisk:
         self._directory.parent.mkdir(parents=True)
         self._file.touch()
         os.truncate(self._file, _SIZE)

@@ -41,7 +41,7 @@ def state(sandbox: Sandbox) -> Iterator[Path]:  # noqa: F811
         yield state
 
 
-def start_writer(state: Path) -> "subprocess.Popen[bytes]":
+def start_writer(state: Path) -> subprocess.Popen[bytes]:
     write = f"exec dd if=/dev/zero of={shlex.quote(str(state))}/mount/f count=1 conv=fsync"
     return subprocess.Popen(["sh", "-c", write], stderr=subprocess.DEVNULL)
 

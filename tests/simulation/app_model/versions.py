@@ -56,12 +56,12 @@ class Versions(tuple[Version, ...]):
     def numbered(self, number: int) -> Version | None:
         return next((version for version in self if version.number == number), None)
 
-    def changed(self, number: int, **fields: object) -> "Versions":
+    def changed(self, number: int, **fields: object) -> Versions:
         return Versions(v._replace(**fields) if v.number == number else v for v in self)
 
     def added(
         self, source: str, specs: Specs, code: Iterable[int], behind: Iterable[str], **fields
-    ) -> "Versions":
+    ) -> Versions:
         """A `code` of 0 is new. No service is behind in a release that was whole before."""
         number = self[-1].number + 1
         code = tuple(one or number for one in code)

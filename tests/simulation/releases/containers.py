@@ -62,7 +62,7 @@ def simulated_sockets(programs: Programs) -> Iterator[None]:
 class ProgramHost(Host):
     """A host that reports the volumes of its programs."""
 
-    containers: "Containers"
+    containers: Containers
 
     @override
     def _volumes(self) -> HostVolumes | None:

@@ -49,7 +49,7 @@ class Scene(HostWitness, Protocol):
     data_paths: dict[NodeID, SimulatedDataPath]
 
     @property
-    def replicating(self) -> Mapping[NodeID, "ReplicatingHost"]: ...
+    def replicating(self) -> Mapping[NodeID, ReplicatingHost]: ...
 
 
 class Snapshot(NamedTuple):

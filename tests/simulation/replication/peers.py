@@ -40,7 +40,7 @@ class SimulatedPeers:
         self._network = network
         self._group = group
 
-    def to(self, node: NodeID, address: str) -> "_Peer":
+    def to(self, node: NodeID, address: str) -> _Peer:
         return _Peer(lambda method, request: self._call(NodeID(address), method, request))
 
     async def _call(self, target: NodeID, method: str, request: PeerRequest) -> Any:

@@ -40,7 +40,7 @@ class BuildCacheUsage:
         for image_id, size in (await asyncio.to_thread(disk.unneeded_steps)).items():
             try:
                 found.append(await self._describe(self._images.find(image_id), size))
-            except (NotFound, FileNotFoundError):
+            except NotFound, FileNotFoundError:
                 continue  # removed meanwhile
         return await asyncio.to_thread(
             lambda: [record for record in found if matches(record, filters)]
@@ -83,7 +83,7 @@ class BuildCacheUsage:
             if _is_listed(image) or self._images.is_used(image):
                 return False
             await self._images.remove(image.id, prune_parents=False)
-        except (NotFound, Conflict):
+        except NotFound, Conflict:
             return False
         return True
 

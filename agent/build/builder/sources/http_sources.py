@@ -114,5 +114,5 @@ def modification_time(response: aiohttp.ClientResponse) -> float:
     """Return the time that the server reports for a file, or 0."""
     try:
         return parsedate_to_datetime(response.headers.get("Last-Modified", "")).timestamp()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return 0.0

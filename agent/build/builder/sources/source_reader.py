@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -11,7 +11,6 @@ from agent.build.builder.sources.files import Source
 from agent.build.builder.sources.known_files import KnownFiles
 from shoal.common.aio.uninterrupted import uninterrupted
 
-T = TypeVar("T")
 Find = Callable[[Path, KnownFiles], list[Source]]
 _MAX_READERS = 2
 
@@ -35,7 +34,7 @@ class SourceReader:
     def __init__(self) -> None:
         self._limit = asyncio.Semaphore(_MAX_READERS)  # leaves threads for others
 
-    async def read(self, function: Callable[..., T], *arguments: Any) -> T:
+    async def read[T](self, function: Callable[..., T], *arguments: Any) -> T:
         """Run a slow file-reading function in a thread."""
         async with self._limit:
             return await asyncio.to_thread(function, *arguments)

@@ -30,7 +30,7 @@ class Place(NamedTuple):
         inside = f" (directory {self.directory})" if self.directory else ""
         return f"volume {self.source}{inside}"
 
-    def contains(self, other: "Place") -> bool:
+    def contains(self, other: Place) -> bool:
         is_below = is_within(f"/{other.directory}", f"/{self.directory}")
         return self.source == other.source and is_below
 

@@ -23,7 +23,7 @@ class Usage(msgspec.Struct, frozen=True):
     memory_bytes: int = 0
     ports: tuple[tuple[str, int], ...] = ()
 
-    def __add__(self, other: "Usage") -> "Usage":
+    def __add__(self, other: Usage) -> Usage:
         return Usage(
             self.nano_cpus + other.nano_cpus,
             self.memory_bytes + other.memory_bytes,

@@ -50,5 +50,5 @@ class Origin:
             return read_json(self._record, int)
         except FileNotFoundError:
             return None
-        except (DamagedFile, OSError):
+        except DamagedFile, OSError:
             return -1

@@ -166,7 +166,7 @@ class Repair:
     def _recent_repairs(self, now: float) -> list[float]:
         try:
             times = read_json(self._times_file, list[float])
-        except (FileNotFoundError, DamagedFile):
+        except FileNotFoundError, DamagedFile:
             return []
         return [time for time in times if 0 <= now - time < REPAIRS_SECONDS]
 

@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
 from functools import partial
-from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -44,7 +43,6 @@ from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import counted
 
-T = TypeVar("T")
 _BAR_CELLS = 20
 _QUIET_SECONDS, _REFRESH_SECONDS = 0.5, 5.0
 
@@ -293,7 +291,7 @@ def _refuse_data_in_use(scan: Scan, users: FolderUsers) -> None:
         )
 
 
-async def _stoppable(work: Callable[..., T], *arguments: object) -> T:
+async def _stoppable[T](work: Callable[..., T], *arguments: object) -> T:
     """Run `work` in a thread, passing it a stop event that is set on Ctrl-C."""
     stop = threading.Event()
     try:

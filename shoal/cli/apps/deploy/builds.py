@@ -62,7 +62,7 @@ async def _build(
     client: Client,
     project: Project,
     names: Sequence[str],
-    rows: "_Rows",
+    rows: _Rows,
     *,
     no_cache: bool,
     pull: bool,

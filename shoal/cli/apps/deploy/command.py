@@ -196,7 +196,7 @@ async def _deploy(
 
     try:
         status = await report(rollout, work())
-    except (Exception, asyncio.CancelledError):
+    except Exception, asyncio.CancelledError:
         if not rollout.is_stored:  # a stored rollout goes on, and may succeed
             await note_failed_deploy(client, project.name)
         raise

@@ -20,9 +20,9 @@ async def note_failed_deploy(client: Client, app: str) -> None:
     try:
         async with asyncio.timeout(_SECONDS):
             await client.send("POST", APP_NOTE_FAILED_DEPLOY.path(app=quote(app, safe="")))
-    except (NotFound, PermissionDenied, InvalidArgument):
+    except NotFound, PermissionDenied, InvalidArgument:
         return  # an app that this user cannot roll back either
-    except (ClusterError, TimeoutError):
+    except ClusterError, TimeoutError:
         say(
             "warning: the cluster was not told that this deploy failed. Check"
             f" `shoal history {app}` before a rollback"
@@ -34,7 +34,7 @@ async def noting_failure(client: Client, app: str) -> AsyncIterator[None]:
     """Note an error or an interruption of the block as a failed deploy."""
     try:
         yield
-    except (Exception, asyncio.CancelledError):
+    except Exception, asyncio.CancelledError:
         await note_failed_deploy(client, app)
         raise
 

@@ -135,7 +135,7 @@ def _read(*, must_open: bool = False) -> _Folders:
     """A missing or damaged file has no folders, and the next deploy replaces it."""
     try:
         return msgspec.json.decode(_file().read_bytes(), type=_Folders)
-    except (FileNotFoundError, msgspec.MsgspecError, UnicodeError, RecursionError):
+    except FileNotFoundError, msgspec.MsgspecError, UnicodeError, RecursionError:
         return {}
     except OSError as error:
         if must_open:

@@ -111,7 +111,7 @@ async def shown_stream(
     chunks: AsyncIterable[bytes],
     total: int | None,
     size_of: Callable[[bytes], int] = len,
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """Pass on a stream, and show it as a copy until it ends or is closed.
 
     `size_of` returns the part of `total` that a chunk stands for.

@@ -131,7 +131,7 @@ class _Forwarder(TaskOwner):
             try:
                 async with asyncio.timeout(_WAIT_SECONDS), self._choosing:
                     replica, tunnel = await self._current(accepted_at) or await self._next()
-            except (PermissionDenied, Unauthenticated, Unimplemented):
+            except PermissionDenied, Unauthenticated, Unimplemented:
                 raise
             except (ClusterError, TimeoutError) as error:
                 reason = str(error) or f"no task was reached in {_WAIT_SECONDS} s"

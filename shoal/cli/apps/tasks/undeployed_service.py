@@ -21,7 +21,7 @@ async def explain_if_undeployed(client: Client, arguments: argparse.Namespace) -
         app = owner if slash else current_app(arguments)
         options = ProjectOptions(directory=Path.cwd(), environment=os.environ, name=app)
         project = await ProjectFolder(options).load(client)
-    except (ClusterError, FileNotFoundError):  # no project here: the caller's error is right
+    except ClusterError, FileNotFoundError:  # no project here: the caller's error is right
         return
     known = {*project.services, *project.inactive_services}
     if (name := service_of(app, arguments.target, known)) not in known:

@@ -35,7 +35,7 @@ def read_commit(state: str) -> tuple[int, datetime | None]:
                 try:
                     raft_state = message_fields(record)[1][_DATA_FIELD]
                     commit = max(commit, message_fields(raft_state)[0][_COMMIT_FIELD])
-                except (ValueError, KeyError):  # torn by a power cut; etcd also stops here
+                except ValueError, KeyError:  # torn by a power cut; etcd also stops here
                     break
     return commit, datetime.fromtimestamp(logs[-1].stat().st_mtime, UTC)
 

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Iterator
 from enum import Enum, auto
-from typing import Generic, Literal, TypeVar, override
+from typing import Literal, override
 from urllib.parse import unquote
 
 from msgspec import Struct
@@ -134,10 +134,7 @@ class Route(Struct, frozen=True):
         return _VARIABLE.sub(lambda match: str(variables[match[1]]), self.pattern)
 
 
-R = TypeVar("R", bound=Route)
-
-
-class RouteIndex(Generic[R]):
+class RouteIndex[R: Route]:
     """Finds the most specific route for a request, regardless of the order of routes."""
 
     def __init__(self, routes: Iterable[R] = ()) -> None:

@@ -25,13 +25,13 @@ class Replacements(NamedTuple):
     keys: frozenset[str] = frozenset()
 
     @classmethod
-    def of_label(cls, label: str) -> "Replacements":
+    def of_label(cls, label: str) -> Replacements:
         """Read a label. One that is invalid accepts nothing."""
         match = _LABEL.fullmatch(label)
         return cls(match[1], frozenset(match[2].split(","))) if match else cls()
 
     @classmethod
-    def for_version(cls, number: int, keys: frozenset[str]) -> "Replacements":
+    def for_version(cls, number: int, keys: frozenset[str]) -> Replacements:
         """Give the edits an ID that visitors of a served directory cannot guess."""
         return cls(hashlib.sha256(f"{number}{sorted(keys)}".encode()).hexdigest()[:8], keys)
 

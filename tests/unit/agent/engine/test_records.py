@@ -30,7 +30,7 @@ def load(directory: Path) -> Record | None:
     """Return what the file itself has, without its spare copy."""
     try:
         return read_checked(directory / records.FILE_NAME, records.read)
-    except (FileNotFoundError, DamagedFile):
+    except FileNotFoundError, DamagedFile:
         return None
 
 

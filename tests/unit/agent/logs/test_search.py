@@ -42,7 +42,7 @@ class Host:
         shutil.rmtree(self.path / task)
         del self.containers[task]
 
-    def open(self, search: LogSearch) -> "closing[HostLogs]":
+    def open(self, search: LogSearch) -> closing[HostLogs]:
         containers, archive = tuple(self.containers.values()), str(self.archive.directory)
         request = SearchRequest(search=search, host="h", archive=archive, containers=containers)
         return closing(HostLogs(request, LineFilter(search, "h")))

@@ -122,7 +122,7 @@ class Volumes:
 class Node:
     """A node's disk and processes, and its agent while that runs."""
 
-    def __init__(self, node: NodeID, pair: "Pair") -> None:
+    def __init__(self, node: NodeID, pair: Pair) -> None:
         self.id, self._pair = node, pair
         self.data_path = SimulatedDataPath(node, pair.lan)
         self.data_path.pause = lambda: 0.005

@@ -5,7 +5,6 @@ import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -14,11 +13,10 @@ from shoal.common.clock import SystemClock
 from shoal.model.assignment import AssignedVolumes, ClaimedVolume, OutdatedVolume
 from shoal.model.errors import Conflict, NotFound
 
-T = TypeVar("T")
 AT_ONCE = 8
 
 
-def at_once(work: Callable[[], T]) -> list[T]:
+def at_once[T](work: Callable[[], T]) -> list[T]:
     """Run `work` in many threads simultaneously; return their results."""
     gate = threading.Barrier(AT_ONCE)
 

@@ -42,7 +42,7 @@ class Page:
         self.rows: dict[str, Any] = {}
         self.last: dict[str, Any] = {}
 
-    async def until(self, holds: Callable[["Page"], object]) -> None:
+    async def until(self, holds: Callable[[Page], object]) -> None:
         while not holds(self):
             line = await self._response.content.readline()
             assert b"hush" not in line

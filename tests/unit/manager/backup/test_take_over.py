@@ -59,7 +59,7 @@ class Recreated:
         apps.manager.env.backups.times_at = self._times_at
 
     @classmethod
-    async def of(cls, apps) -> "Recreated":
+    async def of(cls, apps) -> Recreated:
         await apps.deploy(app_with("data"))
         apps.write(shop_data="old")
         await apps.schedule()

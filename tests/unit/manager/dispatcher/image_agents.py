@@ -41,7 +41,7 @@ class Agents:
         return AgentConnection(*await asyncio.open_unix_connection(path))
 
     @asynccontextmanager
-    async def serving(self) -> AsyncIterator["Agents"]:
+    async def serving(self) -> AsyncIterator[Agents]:
         servers = [
             await asyncio.start_unix_server(self._handler(node), self._directory / node)
             for node in self.images

@@ -60,7 +60,7 @@ class Contest:
     def lose_session(self, **more) -> None:
         self.view.put(make_node(session=False, lost_since=self.now, addr="192.0.2.1", **more))
 
-    def with_known_copy(self) -> "Contest":
+    def with_known_copy(self) -> Contest:
         assert self.ask(CLONE) is SessionAnswer.WAIT
         self.heartbeat()
         assert self.ask(CLONE) is SessionAnswer.REFUSE

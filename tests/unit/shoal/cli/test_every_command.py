@@ -136,7 +136,7 @@ def test_example_is_not_refused_as_it_stands(parsed, line):
             run(arguments)
         except* InvalidArgument:
             raise
-        except* (Reached, ClusterError):  # such as a saved cluster that does not exist
+        except* Reached, ClusterError:  # such as a saved cluster that does not exist
             pass
 
 

@@ -32,7 +32,7 @@ class FakeExecs:
     def get(self, command: str) -> str:
         return command
 
-    async def start(self, command: str) -> "FakeExecs":
+    async def start(self, command: str) -> FakeExecs:
         self.started.append(command)
         return self
 

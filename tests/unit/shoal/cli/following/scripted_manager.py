@@ -81,7 +81,7 @@ class ScriptedManager:
         steps = self._script.items()
         return [str(r) for r, answers in steps if 1 < len(answers) > self._answered[r]]
 
-    async def connect(self, _path: object) -> tuple[asyncio.StreamReader, "_Writer"]:
+    async def connect(self, _path: object) -> tuple[asyncio.StreamReader, _Writer]:
         is_first, self._connections = self._connections == self._at, self._connections + 1
         if is_first:
             self._began = monotonic()

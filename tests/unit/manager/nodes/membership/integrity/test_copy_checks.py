@@ -57,7 +57,7 @@ class Managers:
         self.copies = Copies(self.stores[1], NodeID("m1"), self.ask, origin)
         self.contents_asked = 0
 
-    async def filled(self) -> "Managers":
+    async def filled(self) -> Managers:
         for number, store in self.stores.items():
             await store.kv.txn((), (Put(CLUSTER.encode(), self.kinds[number].encode()),))
         return self

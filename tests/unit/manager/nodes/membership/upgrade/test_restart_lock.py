@@ -32,7 +32,7 @@ class Managers:
         self.down: set[str] = set()
         self.most_down = 0
 
-    async def start(self, *numbers: int) -> "Managers":
+    async def start(self, *numbers: int) -> Managers:
         for name in map(str, numbers):
             self.etcd.members[int(name)] = Member(int(name), name, ())
             node = Node(id=NodeID(name), manager=ManagerInfo(addr=name))
