@@ -14,8 +14,9 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from shoal.cli.distribution.interpreter import PYTHON, SYSTEM_LIBRARIES, add_interpreter
+from shoal.cli.distribution.interpreter import PYTHON, add_interpreter
 from shoal.cli.install.packages import HOST_PACKAGES
+from shoal.model.api.packages import SYSTEM_LIBRARIES
 from tests.file_locks import building
 from tests.machine import cross
 from tests.systems.debian_root import bootstrap, run_logged

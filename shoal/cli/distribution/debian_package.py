@@ -12,7 +12,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from shoal.cli.distribution.debian_programs import ETCD, PACKAGES, unpack_programs
-from shoal.cli.distribution.interpreter import SYSTEM_LIBRARIES, add_interpreter
+from shoal.cli.distribution.interpreter import add_interpreter
 from shoal.cli.distribution.libraries import GLIBC, install_wheel, wheel_metadata
 from shoal.cli.distribution.manual_page import manual_page
 from shoal.cli.install.completion import completion_script
@@ -22,7 +22,7 @@ from shoal.cli.install.unit_files import PACKAGE_UNIT, TEMPLATE
 from shoal.common.host.own_files import ROOT, is_checkout, source_digest
 from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.common.host.service.package_builds import PACKAGE_HOME, WATCH_UNIT
-from shoal.model.api.packages import package_name
+from shoal.model.api.packages import SYSTEM_LIBRARIES, package_name
 from shoal.model.releases import OLDEST_VERSION, STATE_FORMAT, Release, ways_to_upgrade
 
 _ENVIRONMENT = PACKAGE_HOME / "environment"

@@ -5,15 +5,10 @@ import subprocess
 from pathlib import Path
 from typing import NamedTuple
 
+from shoal.model.api.packages import FETCHER
+
 PYTHON = "3.15"
-FETCHER = "shoal/cli/distribution/debian/fetch-python"
-"""The script's path in a checkout, a wheel and `site-packages`."""
 PINS = "shoal/cli/distribution/debian/python-pins"
-SYSTEM_LIBRARIES = (
-    *("libbz2-1.0", "libffi8", "libgcc-s1", "liblzma5"),
-    *("libsqlite3-0", "libuuid1", "libzstd1", "zlib1g"),
-)
-"""The Debian packages that this Python loads libraries from."""
 
 
 class PinnedFile(NamedTuple):

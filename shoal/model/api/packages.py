@@ -8,6 +8,13 @@ ARCHITECTURES = {"amd64": "x86_64", "arm64": "aarch64"}
 """Debian's names of the supported architectures, with the kernel's."""
 WHEEL = "wheel"
 """Requests the wheel instead of an architecture's Debian package."""
+FETCHER = "shoal/cli/distribution/debian/fetch-python"
+"""The script that fetches the package's Python: its path in a checkout and in a wheel."""
+SYSTEM_LIBRARIES = (
+    *("libbz2-1.0", "libffi8", "libgcc-s1", "liblzma5"),
+    *("libsqlite3-0", "libuuid1", "libzstd1", "zlib1g"),
+)
+"""The Debian packages that this Python loads libraries from."""
 # COMPAT(peer 0.8): The command of 0.8 builds with the host's Python, which is too old.
 FETCHES_PYTHON = "fetchesPython"
 """A flag of that request: the client builds the package with the Python that the wheel pins."""

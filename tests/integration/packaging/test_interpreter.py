@@ -9,14 +9,13 @@ import pytest
 
 from scripts.pinning import interpreter
 from shoal.cli.distribution.interpreter import (
-    FETCHER,
     PINS,
     PYTHON,
-    SYSTEM_LIBRARIES,
     add_interpreter,
     read_pins,
 )
 from shoal.common.host.own_files import ROOT
+from shoal.model.api.packages import FETCHER, SYSTEM_LIBRARIES
 from shoal.model.errors import FailedPrecondition
 from tests.systems.packages import NATIVE
 from tests.systems.scratch_system import scratch_system

@@ -17,11 +17,16 @@ from shoal.cli.cluster.installation.host_facts import HostFacts
 from shoal.cli.cluster.installation.package_source import PackageSource, choose_source
 from shoal.cli.cluster.installation.remote_apt import RemoteApt
 from shoal.cli.cluster.progress import HostProgress
-from shoal.cli.distribution.interpreter import FETCHER, SYSTEM_LIBRARIES
 from shoal.common.error_text import printable
 from shoal.common.host.own_files import BUILD_WARNING, PACKAGE_CACHE
 from shoal.common.host.service.package_builds import CURRENT_BUILD, FAILED_UPGRADE, PREVIOUS
-from shoal.model.api.packages import ARCHITECTURES, package_name, wheel_name
+from shoal.model.api.packages import (
+    ARCHITECTURES,
+    FETCHER,
+    SYSTEM_LIBRARIES,
+    package_name,
+    wheel_name,
+)
 from shoal.model.errors import FailedPrecondition
 
 _CHUNK = 1 << 18
