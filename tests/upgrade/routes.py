@@ -102,7 +102,9 @@ def inputs_of(handler: object, above: Collection[object] = ()) -> Iterator[Input
     function = handler.__func__ if inspect.ismethod(handler) else handler
     if not inspect.isfunction(function) or function in above:
         return
-    if "call" not in inspect.signature(function).parameters:
+    # `inspect.signature` would evaluate annotations whose names exist only for mypy.
+    code = inspect.unwrap(function).__code__
+    if "call" not in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]:
         return
     # includes the function that a wrapper wraps
     inner = inspect.getclosurevars(function).nonlocals
