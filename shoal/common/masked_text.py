@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import cache, lru_cache
+from itertools import filterfalse
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote
 
@@ -49,12 +50,13 @@ _HARMLESS = re.compile(
 
 _FIELD = re.compile(r"""(?<![^\s"',;:/?&#@=(){}])[^\s"',;:/?&#@=(){}]++(?!://|=[^=])""")
 """A part of a URL or connection string, other than its scheme or the name of a parameter."""
-_WORDS_AND_NUMBERS = re.compile(r"(?:(?:[A-Za-z][a-z]{,10})?[0-9]{,7}(?:[-_.+]|\Z))++")
+_WORDS_AND_NUMBERS = re.compile(r"(?:(?:[A-Za-z][a-z]{,14})?[0-9]{,7}(?:[-_.+]|\Z))++")
 _NAMED_VALUE = re.compile(
     r"""(?<![\w.-])([\w.-]++)["']?(?: ?= ?|: ?(?=["']))"""
-    r"""(?=("[^"]*"|'[^']*'|\{[^}]*\}|[^\s;&]{1,512}))"""
+    r"""(?=("[^"]*"|'[^']*'|\{[^}]{,512}+\}|[^\s;&]{1,512}))"""
 )
-_WEB_PATH = re.compile(r"""https?://[^/\s]++(/[^\s"'?#]*)""")
+_WEB_PATH = re.compile(r"""https?://[^/\s]++(/[^\s"'?#]{15,})""")
+"""A long path may be a secret even if it is made of words, as a topic for push messages is."""
 
 _CUT = re.compile(r" \[\.\.\.\] |\.\.\.|…")
 _END_AT_CUT, _END_OF_LONG_VALUE = 12, 32
@@ -200,19 +202,21 @@ def _parts(value: str) -> Iterator[str]:
     words = (word.strip("\"',;:.") for word in value.split())
     lines = map(str.strip, value.splitlines())
     yield from filter(_is_distinct, (*lines, *words, *_WEB_PATH.findall(value)))
-    for credential in _credentials(value):
-        for text in (credential, unquote(credential)):
-            is_word = _WORD_OR_NUMBER.fullmatch(text) or text in _COMMON
-            if len(text) >= _MIN_LENGTH and not is_word:
-                yield text
+    passwords = (unquote(match[2]) for match in _PASSWORD.finditer(value))
+    for text in (*filterfalse(_WORD_OR_NUMBER.fullmatch, passwords), *_credentials(value)):
+        if len(text) >= _MIN_LENGTH and text.lower() not in _COMMON:
+            yield from (text, unquote(text))
 
 
 def _credentials(value: str) -> Iterator[str]:
     """Yield the passwords and keys in a URL, a connection string or a file of settings."""
-    yield from (match[2] for match in _PASSWORD.finditer(value))
     for name, text in _NAMED_VALUE.findall(value):
-        if has_secret_name(f"_{name}"):  # `Pwd` counts here, unlike the shell's variable
-            yield text[1:-1] if text[0] in "\"'{" else text
+        if not has_secret_name(f"_{name}"):  # `Pwd` counts here, unlike the shell's variable
+            continue
+        if text[0] in "\"'{":
+            yield text[1:-1]
+        else:  # a comma may belong to it, or end it
+            yield from (text, re.split("[,#]", text)[0])
     if ":" in value or "=" in value.rstrip("="):
         yield from filter(_may_be_key, _FIELD.findall(value))
 

@@ -203,6 +203,7 @@ def test_plain_settings_are_no_possible_secrets(entry: str, *, is_secret: bool) 
         ("Server=db;Pwd={a;b-c};Encrypt=false", "a;b-c"),
         ("AccountName=shop;AccountKey=ab/cd+ef12==;Suffix=core", "ab/cd+ef12=="),
         ("jdbc:mysql://db/shop?user=shop&password=blue-horse", "blue-horse"),
+        ("cache:6379,password=Summer2024,ssl=true", "Summer2024"),
         ("shop:Zq8fK2mW7x@tcp(db:3306)/shop", "Zq8fK2mW7x"),
         ('{"user":"shop","token":"blue-horse"}', "blue-horse"),
     ],
@@ -224,3 +225,16 @@ def test_plain_parts_of_a_connection_string_stay_readable() -> None:
     )
 
     assert TextMask({value: "${URL}"}).apply(text) == text
+
+
+def test_password_that_is_a_word_is_masked_where_it_stands_as_a_value() -> None:
+    mask = TextMask({"host=db password=swordfish": "${DSN}"})
+
+    assert mask.apply("swordfish: bad 'swordfish'") == "swordfish: bad '${DSN}'"
+
+
+def test_long_words_and_short_paths_of_a_url_stay_readable() -> None:
+    values = ("postgres://app:s3cr3tpw@db/notifications", "https://a.test/api/health")
+    text = "shop_notifications: GET /api/health failed"
+
+    assert TextMask(dict.fromkeys(values, "${URL}")).apply(text) == text
