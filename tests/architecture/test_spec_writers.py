@@ -21,6 +21,7 @@ OTHERS = {
         "apps/commands/removal.py:_recreations",
         "apps/plan/canary/candidate.py:candidate_spec",
         "apps/plan/canary/planning.py:_check_room",
+        "apps/plan/container_data.py:_shrinking_candidate",
         "apps/plan/dry_run.py:without_pauses",
         "apps/plan/imported_jobs.py:stays_ended",
         "apps/plan/order/change.py:updated",

@@ -112,22 +112,15 @@ _CI = (
 )
 _MAIN_FILES = [f"e2e/test_{name}.py" for name in MAIN_JOB]
 _MAIN = replace(pytest_step("e2e", folders=_MAIN_FILES), title="main job")
-# These run the code of an earlier release, and need the git history.
-_COMPATIBILITY_FILES = [
-    f"architecture/test_{name}.py"
-    for name in (
-        *("accepted_input", "deploy_to_older_manager", "stored_records"),
-        *("upgrade_check", "version_checks", "vocabulary"),
-    )
-]
-_COMPATIBILITY = replace(
-    pytest_step("unit", "-nauto", "--dist=loadfile", folders=_COMPATIBILITY_FILES),
-    title="compatibility",
+# Like the static checks, these read the whole source. Some also need the git history.
+_ARCHITECTURE = replace(
+    pytest_step("unit", *_UNIT_OPTIONS, "--dist=loadfile", folders=["architecture"]),
+    title="architecture",
 )
 _SHORT = (
     # The other steps use the processor time in which these wait for their daemons.
     *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
-    _without(UNIT, _COMPATIBILITY_FILES),
+    pytest_step("unit", *_UNIT_OPTIONS, folders=["properties", "unit"]),
     alone(_MAIN),
 )
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
@@ -148,7 +141,7 @@ def rest_tier(*, full: bool = False) -> list[Step]:
         for step in _CI
         if step.part not in ("static", "unit")
     )
-    return [_in_form(step, full=full) for step in (*STATIC, _COMPATIBILITY, *others)]
+    return [_in_form(step, full=full) for step in (*STATIC, _ARCHITECTURE, *others)]
 
 
 def ci_tier(

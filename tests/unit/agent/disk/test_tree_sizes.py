@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import threading
 import subprocess
 from pathlib import Path
 from unittest.mock import patch
@@ -13,18 +14,20 @@ MANY = 20
 
 
 async def test_concurrent_requests_share_measurements(tmp_path: Path) -> None:
-    sizes, counted = TreeSizes(), 0
+    sizes, counted, all_asked = TreeSizes(), 0, threading.Event()
     (tmp_path / "a").write_bytes(b"12345")
 
     def size_of(directory: Path) -> int:
         nonlocal counted
         counted += 1
+        all_asked.wait(10)  # or the first could be answered before the second is made
         return measure(directory)
 
     measure = tree_sizes.size_of
     with patch.object(tree_sizes, "size_of", size_of):
         async with asyncio.TaskGroup() as group:
             asked = [group.create_task(sizes.of(tmp_path)) for _ in range(MANY)]
+            asyncio.get_running_loop().call_soon(all_asked.set)
         assert {request.result() for request in asked} == {5}
         assert counted <= 2
         (tmp_path / "b").write_bytes(b"678")
