@@ -2,11 +2,12 @@
 
 import io
 import json
+from contextlib import nullcontext
 
 import pytest
 from msgspec.structs import replace
 
-from shoal.cli import confirmation, subcommands
+from shoal.cli import subcommands
 from shoal.model.api.apps.git_grants import GrantsStatus
 from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.apps.records import Commit
@@ -36,7 +37,7 @@ SOURCE = SourceStatus(
 
 
 def waiting(*messages):
-    risks = tuple(RiskyChange(kind="drain", service="", message=text) for text in messages)
+    risks = tuple(RiskyChange(kind="value-lost", service="", message=text) for text in messages)
     return replace(QUEUED, state="unconfirmed", risks=risks)
 
 
@@ -156,16 +157,17 @@ async def test_yes_confirms_the_waiting_risks_and_no_later_ones(shoal, router, s
 
 
 async def test_sync_asks_about_risks_only_on_a_terminal(shoal, router, sent, monkeypatch):
-    async def confirm(lines, _):
+    async def confirm(lines, terminal):
         asked.extend(lines)
 
+    monkeypatch.setattr("shoal.cli.consent.controlling_terminal", nullcontext)
     asked, risky = [], replace(SOURCE, head=waiting("data"))
     answer(router, "GET", GIT, risky, risky)
     answer(router, "POST", f"{GIT}/sync", risky, risky, replace(SOURCE, head=LIVE))
-    with pytest.raises(FailedPrecondition, match="add --yes"):
+    with pytest.raises(FailedPrecondition, match="--accept value-lost"):
         await shoal("sync shop")
-    monkeypatch.setattr(confirmation, "has_terminal", lambda: True)
-    monkeypatch.setattr(confirmation, "confirm", confirm)
+    monkeypatch.setattr("shoal.cli.consent.has_terminal", lambda: True)
+    monkeypatch.setattr("shoal.cli.consent.confirm", confirm)
     assert (await shoal("sync shop"))[0] == 0
     assert asked == ["warning: data"]
     assert [request.confirmed for request in sent] == [(), (), ("data",)]

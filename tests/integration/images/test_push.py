@@ -57,8 +57,9 @@ def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 def wait_for(url: str) -> None:
     def asks_for_login() -> bool:
         try:
-            urllib.request.urlopen(url, timeout=1)
-        except urllib.error.HTTPError:
+            urllib.request.urlopen(url, timeout=1).close()
+        except urllib.error.HTTPError as error:
+            error.close()
             return True
         return False
 
