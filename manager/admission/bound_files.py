@@ -60,7 +60,7 @@ def _bound(spec: ServiceSpec) -> Iterator[Source]:
 
 def _configs(spec: ServiceSpec) -> Iterator[Source]:
     container = spec.task_template.container_spec or ContainerSpec()
-    return (Source(CONFIG, one.config_id) for one in container.configs if one.config_id)
+    return (Source(CONFIG, used.config_id) for used in container.configs if used.config_id)
 
 
 class BoundFiles:
@@ -92,7 +92,7 @@ class BoundFiles:
         """
         written = (change.object for change in changes if not isinstance(change, Delete))
         for app in sorted(
-            {owner_of(one) for one in written if isinstance(one, Service)} - {""}
+            {owner_of(obj) for obj in written if isinstance(obj, Service)} - {""}
         ):
             record = self._view.keyed(WithheldFiles, app)
             stored = [Source(*pair) for pair in record.sources] if record else []
@@ -103,11 +103,13 @@ class BoundFiles:
             if not stored:
                 continue
             shared = self._shared(self._view.services_of_app(app))
-            kept = [one for one in stored if one not in shared and self._may_exist(one)]
+            kept = [
+                source for source in stored if source not in shared and self._may_exist(source)
+            ]
             # Each edit makes an image, and nodes delete the old ones.
             kept.sort(key=lambda source: source.kind != IMAGE)
             if kept or record:
-                sources = tuple((one.kind, one.name) for one in kept[-_MAX_RECORDED:])
+                sources = tuple((source.kind, source.name) for source in kept[-_MAX_RECORDED:])
                 yield from edit(self._view, WithheldFiles, app, now, sources=sources)
 
     def _may_exist(self, source: Source) -> bool:
@@ -115,12 +117,17 @@ class BoundFiles:
 
     def _shared(self, services: Iterable[Service]) -> set[Source]:
         specs = (service.spec for service in services)
-        return {one for s in specs if not self._is_privileged(s) for one in sources_of(s)}
+        return {
+            source
+            for spec in specs
+            if not self._is_privileged(spec)
+            for source in sources_of(spec)
+        }
 
     def _is_privileged(self, spec: ServiceSpec) -> bool:
         """A one-off task may lack its origin's namespaces, but has its files."""
         specs = filter(None, (spec, origin_spec(self._view, spec)))
-        return any(self._privileges(self._view, one) for one in specs)
+        return any(self._privileges(self._view, found) for found in specs)
 
 
 def _matching(asked: set[Source], present: Iterable[Source]) -> set[Source]:

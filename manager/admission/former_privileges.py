@@ -36,7 +36,9 @@ def recording(
     for change in changes:
         if isinstance(change.object, Service) and (old := before.service(change.object.id)):
             own = () if isinstance(change, Delete) else (old,)
-            touched |= {one.id: one for one in (*own, *linked_services(before, old.spec))}
+            touched |= {
+                service.id: service for service in (*own, *linked_services(before, old.spec))
+            }
     for old in touched.values():
         if (new := after.service(old.id)) is None or privileges(after, new.spec):
             continue

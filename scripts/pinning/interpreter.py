@@ -42,7 +42,7 @@ async def _newest(pin: PinnedFile, channel: str) -> PinnedFile:
     series = PYTHON if pin.name == "python" else pin.version.partition(".")[0]
     spec, platform = f"{pin.name} >={pin.version},{series}.*", pin.path.partition("/")[0]
     records = await search(channel, spec, [platform])
-    *_, record = (each for each in records if _USUAL_BUILD.search(each.file_name))
+    *_, record = (build for build in records if _USUAL_BUILD.search(build.file_name))
     return PinnedFile(
         pin.architecture, f"{record.subdir}/{record.file_name}", record.sha256.hex()
     )

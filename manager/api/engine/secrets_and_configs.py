@@ -86,7 +86,7 @@ class PayloadHandlers:
         if not caller_is_limited():
             return ()
         files = BoundFiles(view, self._backend.checks.known_privileges)
-        return {one.name for one in files.withheld(Source(CONFIG, c.id) for c in configs)}
+        return {source.name for source in files.withheld(Source(CONFIG, c.id) for c in configs)}
 
     @handles(docker_routes.CONFIG_CREATE)
     async def create_config(self, call: Call) -> web.StreamResponse:

@@ -112,7 +112,7 @@ def _unless_wanted(context: Path, path: str, asked: Collection[str]) -> Iterator
     full = context / path
     if path in asked or _is_output(full):
         return
-    if any(one.startswith(f"{path}/") for one in asked) and not full.is_symlink():
+    if any(wanted.startswith(f"{path}/") for wanted in asked) and not full.is_symlink():
         for name in os.listdir(full) if full.is_dir() else ():
             yield from _unless_wanted(context, f"{path}/{name}", asked)
     else:
