@@ -117,10 +117,15 @@ _ARCHITECTURE = replace(
     pytest_step("unit", *_UNIT_OPTIONS, "--dist=loadfile", folders=["architecture"]),
     title="architecture",
 )
+# Most of these run a whole manager, so they take longer than all other unit tests together.
+_APP_FOLDERS = ["unit/manager/apps", "unit/manager/backup"]
+_APPS = replace(
+    pytest_step("unit", *_UNIT_OPTIONS, folders=_APP_FOLDERS), title="apps and backups"
+)
 _SHORT = (
     # The other steps use the processor time in which these wait for their daemons.
     *(replace(step, in_background=True) for step in _side_by_side(_MAIN, workers=0)),
-    pytest_step("unit", *_UNIT_OPTIONS, folders=["properties", "unit"]),
+    _without(pytest_step("unit", *_UNIT_OPTIONS, folders=["properties", "unit"]), _APP_FOLDERS),
     alone(_MAIN),
 )
 CI_PARTS = tuple(dict.fromkeys(step.part for step in _CI))
@@ -141,7 +146,7 @@ def rest_tier(*, full: bool = False) -> list[Step]:
         for step in _CI
         if step.part not in ("static", "unit")
     )
-    return [_in_form(step, full=full) for step in (*STATIC, _ARCHITECTURE, *others)]
+    return [_in_form(step, full=full) for step in (*STATIC, _ARCHITECTURE, _APPS, *others)]
 
 
 def ci_tier(
