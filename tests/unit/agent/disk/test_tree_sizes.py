@@ -2,8 +2,8 @@
 
 import asyncio
 import os
-import threading
 import subprocess
+import threading
 from pathlib import Path
 from unittest.mock import patch
 
