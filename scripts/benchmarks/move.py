@@ -23,8 +23,8 @@ from unittest.mock import patch
 from agent.volumes.moving.sender import SETTLED_SECONDS
 from scripts.benchmarks.tools.host import Host, wait_until
 from scripts.benchmarks.tools.link_rate import limited_links
-from shoal.cli.backup.host_volume import services_stopped
 from shoal.cli.client.api import Client
+from shoal.cli.volumes.host_volume import services_stopped
 from shoal.model.api.routes.shoal_routes import HOLD_COPY
 from shoal.model.api.volume_transfer import HoldRequest
 from tests.e2e.cluster import Cluster, build_images, container_of

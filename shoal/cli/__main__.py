@@ -90,7 +90,7 @@ GROUPS = {
     "Data": (
         Verb(
             "volume",
-            "shoal.cli.backup.volume",
+            "shoal.cli.volumes.command",
             "list, remove, back up, restore, move or replicate volumes",
         ),
         Verb("backup", "shoal.cli.backup.command", "back up the cluster and the apps' volumes"),

@@ -54,7 +54,7 @@ NO_DECISIONS = {
     ),
     "it only avoids printing the same words twice": (
         "shoal/cli/apps/progress/plain_lines.py:_without_counts",
-        "shoal/cli/backup/replicated_volumes.py:_wait_for",
+        "shoal/cli/volumes/replicated_volumes.py:_wait_for",
         "shoal/cli/cluster/progress.py:about",
         "shoal/model/formats/wording.py:with_hint",
     ),

@@ -1,1 +1,1 @@
-"""`shoal backup`, `shoal restore` and `shoal volume`."""
+"""`shoal backup`, `shoal restore`, and the backups and restores of `shoal app`."""

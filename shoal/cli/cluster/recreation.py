@@ -13,7 +13,6 @@ from shoal.cli.apps.progress.cluster_copies import showing_copies
 from shoal.cli.apps.progress.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.backup.after_restore import about_dns, about_tokens, about_webhooks
-from shoal.cli.backup.replicated_volumes import carry_out
 from shoal.cli.backup.restore_progress import poll_restore
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
@@ -22,6 +21,7 @@ from shoal.cli.cluster.take_over import describe_paused, take_over, take_over_st
 from shoal.cli.confirmation import confirm, has_terminal
 from shoal.cli.consent import Confirmed, asking_again, confirming
 from shoal.cli.ingress.floating_ip import floating_status
+from shoal.cli.volumes.replicated_volumes import carry_out
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.error_text import printable
 from shoal.model.api.apps.deploys import Progress

@@ -7,7 +7,6 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.backup.host_volume import HostVolume, places_of
 from shoal.cli.client.api import Client
 from shoal.cli.migrate import findings, room, services, volumes
 from shoal.cli.migrate.groups import Group, Member, Needs, group_with
@@ -17,6 +16,7 @@ from shoal.cli.migrate.progress import Phase
 from shoal.cli.migrate.rollback import go_back, plan_return
 from shoal.cli.migrate.survey import Clusters, Survey, read_engine
 from shoal.cli.migrate.translation import new_labels, new_network
+from shoal.cli.volumes.host_volume import HostVolume, places_of
 from shoal.model.defaults import is_job
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, Unavailable
 from shoal.model.formats.image_reference import parse_reference

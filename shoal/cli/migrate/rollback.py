@@ -7,7 +7,6 @@ from contextlib import suppress
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.backup.host_volume import HostVolume, places_of
 from shoal.cli.migrate import room, services, volumes
 from shoal.cli.migrate.findings import access_obstacles, title_of, unfinished_jobs
 from shoal.cli.migrate.groups import Group, Member, is_stopped
@@ -15,6 +14,7 @@ from shoal.cli.migrate.inventory import has_ended, last_states
 from shoal.cli.migrate.progress import Phase, VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey
 from shoal.cli.migrate.translation import named_volumes, unmet_constraint
+from shoal.cli.volumes.host_volume import HostVolume, places_of
 from shoal.model.defaults import Mode, is_job, mode_of
 from shoal.model.errors import ClusterError, NotFound
 

@@ -6,11 +6,11 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from shoal.cli.backup.host_volume import HostVolume
 from shoal.cli.migrate.inventory import read
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey
 from shoal.cli.migrate.volumes import in_shoal
+from shoal.cli.volumes.host_volume import HostVolume
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import VOLUME_STATUS
 from shoal.model.api.volume_transfer import VolumeUse

@@ -15,13 +15,13 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from multidict import MultiDict
 
 from shoal.cli.apps.progress.copy_display import shown_stream
-from shoal.cli.backup.host_volume import HostVolume, places_of
-from shoal.cli.backup.volume import unpacked_sizes
 from shoal.cli.client.api import Client
 from shoal.cli.migrate.groups import Group
 from shoal.cli.migrate.images import check_progress
 from shoal.cli.migrate.progress import VolumeCopy
 from shoal.cli.migrate.survey import Clusters, Survey, Volume, read_engine
+from shoal.cli.volumes.command import unpacked_sizes
+from shoal.cli.volumes.host_volume import HostVolume, places_of
 from shoal.common.aio.copy_watch import counted, watched_copy
 from shoal.model.api.routes.shoal_routes import VOLUME_BACKUP, VOLUME_RESTORE
 from shoal.model.errors import ClusterError, NotFound

@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from shoal.cli.__main__ import VERBS, build_parser
-from shoal.cli.backup import cluster_volumes
-from shoal.cli.backup.host_volume import HostVolume
 from shoal.cli.settings import secret
+from shoal.cli.volumes import cluster_volumes
+from shoal.cli.volumes.host_volume import HostVolume
 from shoal.model.api.volume_transfer import VolumeUse
 from shoal.model.errors import FailedPrecondition
 

@@ -16,10 +16,11 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli import __main__ as cli
-from shoal.cli.backup import files, restore_mesh, volume
+from shoal.cli.backup import files, restore_mesh
 from shoal.cli.client import command
 from shoal.cli.client.api import Client
 from shoal.cli.cluster import upgrade
+from shoal.cli.volumes import command as volume
 from shoal.common.clock import monotonic
 from shoal.common.engine_http import unix_client
 from shoal.model.api.routes import docker_routes as docker
@@ -305,8 +306,8 @@ def test_volume_restore_judges_services_after_its_hook(shoal, monkeypatch) -> No
     async def judge(_client, _services) -> None:
         steps.append("verdict")
 
-    monkeypatch.setattr("shoal.cli.backup.host_volume.HostVolume.run_hook", run_hook)
-    monkeypatch.setattr("shoal.cli.backup.volume.judge_services", judge)
+    monkeypatch.setattr("shoal.cli.volumes.host_volume.HostVolume.run_hook", run_hook)
+    monkeypatch.setattr("shoal.cli.volumes.command.judge_services", judge)
     answers = volume_commands.held("w1")
     row = Row("volume restore data saved.backup --after load", api.HOLD_CREATE, answers)
     assert (shoal(row)[0], steps) == (0, ["load", "verdict"])

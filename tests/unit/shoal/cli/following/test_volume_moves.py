@@ -4,7 +4,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
-from shoal.cli.backup import move_passes
+from shoal.cli.volumes import move_passes
 from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.volume_moves import MoveEvent
 from shoal.model.api.volume_transfer import HoldStatus, VolumePlace, VolumeUse

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from shoal.cli.backup.host_volume import wait_for_reboots
+from shoal.cli.volumes.host_volume import wait_for_reboots
 from shoal.model.api.replicated_volumes import (
     CopyState,
     CopyStatus,

@@ -12,13 +12,13 @@ from shoal.cli.apps.app_selection import (
     list_apps,
 )
 from shoal.cli.apps.targets import volume_name
-from shoal.cli.backup import replicated_volumes
-from shoal.cli.backup.host_volume import ON_A_MANAGER, HostVolume, find_volume, is_manager
 from shoal.cli.client.api import Client
 from shoal.cli.client.version_check import check_version
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
+from shoal.cli.volumes import replicated_volumes
+from shoal.cli.volumes.host_volume import ON_A_MANAGER, HostVolume, find_volume, is_manager
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.api.replicated_volumes import (

@@ -5,8 +5,8 @@ import sys
 from msgspec.structs import replace
 
 from shoal.cli.apps.progress.copy_display import showing_copy
-from shoal.cli.backup.host_volume import HostVolume
 from shoal.cli.client.json_lines import json_lines
+from shoal.cli.volumes.host_volume import HostVolume
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable

@@ -2,9 +2,9 @@
 
 import argparse
 
-from shoal.cli.backup.host_volume import find_node
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.cli.volumes.host_volume import find_node
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import SHARE_FORGET
 

@@ -9,17 +9,17 @@ from shlex import join
 
 from msgspec.structs import replace
 
-from shoal.cli.backup import replicated_volumes
-from shoal.cli.backup.host_volume import (
+from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
+from shoal.cli.volumes import replicated_volumes
+from shoal.cli.volumes.host_volume import (
     HostVolume,
     find_volume,
     places_of,
     services_stopped,
     wait_for_reboots,
 )
-from shoal.cli.backup.move_passes import MovingVolume, copy_in_advance, finish_copies
-from shoal.cli.client.api import Client
-from shoal.cli.client.follower import Follower
+from shoal.cli.volumes.move_passes import MovingVolume, copy_in_advance, finish_copies
 from shoal.common.error_text import printable
 from shoal.model.api.routes.shoal_routes import HOLD_CREATE, VOLUME_REMOVE, VOLUME_STATUS
 from shoal.model.api.volume_moves import PARTIAL_COPY_TIME

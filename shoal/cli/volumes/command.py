@@ -12,8 +12,14 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.progress.copy_display import shown_stream
 from shoal.cli.apps.targets import volume_name
-from shoal.cli.backup import cluster_volumes, files, replicated_volumes, shares
-from shoal.cli.backup.host_volume import (
+from shoal.cli.backup import files
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.client.follower import Follower
+from shoal.cli.confirmation import add_yes_argument
+from shoal.cli.subcommands import add_command, add_subcommands, set_action
+from shoal.cli.volumes import cluster_volumes, replicated_volumes, shares
+from shoal.cli.volumes.host_volume import (
     HostVolume,
     find_restore_target,
     find_volume,
@@ -22,14 +28,9 @@ from shoal.cli.backup.host_volume import (
     services_stopped,
     wait_for_reboots,
 )
-from shoal.cli.backup.replaced_files import kept_until_services_work
-from shoal.cli.backup.restored_services import follow_apps, judge_services
-from shoal.cli.backup.volume_move import move_volumes
-from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import add_yes_argument
-from shoal.cli.subcommands import add_command, add_subcommands, set_action
+from shoal.cli.volumes.replaced_files import kept_until_services_work
+from shoal.cli.volumes.restored_services import follow_apps, judge_services
+from shoal.cli.volumes.volume_move import move_volumes
 from shoal.common.backup.encryption import encrypt
 from shoal.model.api.routes.shoal_routes import (
     VOLUME_BACKUP,

@@ -6,8 +6,8 @@ from typing import Any, cast
 
 import pytest
 
-from shoal.cli.backup.host_volume import HostVolume, services_stopped, wait_for_reboots
 from shoal.cli.client.api import Client
+from shoal.cli.volumes.host_volume import HostVolume, services_stopped, wait_for_reboots
 from shoal.model.api.volume_transfer import HoldRequest, HoldStatus, VolumePlace
 from shoal.model.errors import Unavailable
 from tests.simulation.virtual_time import run_virtually

@@ -8,8 +8,8 @@ from shlex import join
 
 from msgspec.structs import replace
 
-from shoal.cli.backup.host_volume import HostVolume, places_of
 from shoal.cli.client.follower import Follower
+from shoal.cli.volumes.host_volume import HostVolume, places_of
 from shoal.common.clock import SystemClock
 from shoal.model.api.routes.shoal_routes import VOLUME_REMOVE
 from shoal.model.errors import ClusterError

@@ -7,7 +7,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from shoal.cli.apps.targets import volume_name
-from shoal.cli.backup.host_volume import (
+from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
+from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.consent import Confirmed, asking_again, confirming
+from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.cli.volumes.host_volume import (
     ON_A_MANAGER,
     HostVolume,
     find_volume,
@@ -15,11 +20,6 @@ from shoal.cli.backup.host_volume import (
     places_of,
     wait_for_reboots,
 )
-from shoal.cli.client.api import Client
-from shoal.cli.client.follower import Follower
-from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.consent import Confirmed, asking_again, confirming
-from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.replicated_volumes import (
     MoveRequest,

@@ -1,0 +1,1 @@
+"""`shoal volume`: lists, removes, copies, moves and replicates the volumes of all nodes."""
