@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from manager.access.ownership import image_apps, kept_specs, known_apps
 from manager.agents.node_queries import AskAgent, read_answer
 from manager.operations.operations import Operations
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.keyed_changes import edit
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.view import managers_in
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps

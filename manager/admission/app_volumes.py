@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.access.ownership import is_named_for, kept_specs, owner_of
 from manager.admission.host_resources import HostResources
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.container import Mount

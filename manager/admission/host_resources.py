@@ -12,7 +12,7 @@ from manager.agents.node_queries import VolumeList
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from shoal.common.aio.concurrent import run_all
 from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT

@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 from msgspec.structs import replace
 
-from manager.state.lifecycle.restarting_nodes import is_overdue
+from manager.state.app_policies.restarting_nodes import is_overdue
 from manager.state.view import View, has_mesh, incarnation_of
 from shoal.model.ids import NodeID
 from shoal.model.node_identity import Claim, Machine, NodeHolder

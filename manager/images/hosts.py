@@ -22,7 +22,7 @@ from manager.dispatcher.assignments.seeded_volumes import is_done_with, volumes_
 from manager.orchestration.replication.groups import all_groups
 from manager.orchestration.replication.nodes import why_excluded
 from manager.orchestration.tasks.global_nodes import constraints_of, excluded_by_platform
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.serving import is_deployed_app
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all

@@ -12,7 +12,7 @@ from manager.agents.connector import AgentConnector
 from manager.images.copies import copy_image
 from manager.images.hosts import ImageHosts
 from manager.orchestration.controller_runner import Jobs
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.files.project_binds import is_data_image

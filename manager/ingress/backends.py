@@ -11,13 +11,13 @@ from manager.ingress.handover import possible_specs, takes_route
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.tasks.slots import OutdatedTasks, comparable_template
 from manager.orchestration.tasks.update_rules import rolls_back
-from manager.state.lifecycle.broken_sites import bypasses_broken_tasks
-from manager.state.lifecycle.expected_ports import (
+from manager.state.app_policies.broken_sites import bypasses_broken_tasks
+from manager.state.app_policies.expected_ports import (
     expected_ports,
     is_first_start_of_database,
     with_udp_ports,
 )
-from manager.state.lifecycle.unattended_tasks import is_backend
+from manager.state.app_policies.unattended_tasks import is_backend
 from manager.state.serving import gets_requests
 from manager.state.sidecars import task_with_network
 from manager.state.slot_marks import is_replacing_at_once

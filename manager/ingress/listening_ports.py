@@ -10,8 +10,8 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
+from manager.state.app_policies.expected_ports import task_to_ask
 from manager.state.keyed_changes import delete, edit
-from manager.state.lifecycle.expected_ports import task_to_ask
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import View, listening_of
 from manager.store.commit import Commit

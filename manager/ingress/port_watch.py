@@ -13,10 +13,10 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.orchestration.tasks.update_rules import leaving_task
-from manager.state.lifecycle.limited_attempts import may_be_unproven, may_get_one_attempt
-from manager.state.lifecycle.lone_workers import may_be_lone_worker, may_be_unused
-from manager.state.lifecycle.roles import SERVER_UPTIME
-from manager.state.lifecycle.service_calls import has_caller, used_services
+from manager.state.app_policies.limited_attempts import may_be_unproven, may_get_one_attempt
+from manager.state.app_policies.lone_workers import may_be_lone_worker, may_be_unused
+from manager.state.app_policies.roles import SERVER_UPTIME
+from manager.state.app_policies.service_calls import has_caller, used_services
 from manager.state.serving import is_on_down_node, is_wanted_and_running
 from manager.state.sidecars import shares_namespaces
 from manager.state.view import View

@@ -11,7 +11,7 @@ import msgspec
 
 from manager.operations.lookup import find_node
 from manager.operations.store_writer import StoreWriter
-from manager.state.lifecycle.restarting_nodes import counts_as_ready, is_overdue
+from manager.state.app_policies.restarting_nodes import counts_as_ready, is_overdue
 from manager.state.view import View, is_returning
 from manager.store.memory import Memory
 from shoal.common.aio.waiting import wait_for_condition

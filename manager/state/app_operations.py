@@ -11,15 +11,15 @@ from enum import StrEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.state.data_locks import awaited_work, check_no_swap
-from manager.state.keyed_changes import put
-from manager.state.lifecycle.begun_migrations import has_slow_start
-from manager.state.lifecycle.restores import (
+from manager.state.app_policies.begun_migrations import has_slow_start
+from manager.state.app_policies.restores import (
     has_clients_to_restart,
     has_services_stopped_by_restore,
     is_replacing_data,
     running_restore,
 )
+from manager.state.data_locks import awaited_work, check_no_swap
+from manager.state.keyed_changes import put
 from manager.state.view import View, is_stopped
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import HOLD_TIME

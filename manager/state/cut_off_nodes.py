@@ -6,7 +6,7 @@ and one node must not be able to keep tasks off another.
 
 from collections.abc import Container, Iterator, Mapping
 
-from manager.state.lifecycle.service_calls import called_services
+from manager.state.app_policies.service_calls import called_services
 from manager.state.serving import gets_requests
 from manager.state.view import View, is_lost
 from shoal.model.ids import NodeID

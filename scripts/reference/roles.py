@@ -1,7 +1,7 @@
 """The signs of jobs and servers, and what each command does with a service that has ended."""
 
-from manager.state.lifecycle.role_table import COLUMNS, TABLE
-from manager.state.lifecycle.roles import SIGNS
+from manager.state.app_policies.role_table import COLUMNS, TABLE
+from manager.state.app_policies.roles import SIGNS
 from scripts.reference.markdown import ROOT, filled, table
 
 PAGE = ROOT / "docs" / "design" / "jobs.md"

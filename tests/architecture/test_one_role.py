@@ -5,11 +5,11 @@ import re
 from functools import cache
 from pathlib import Path
 
-from manager.state.lifecycle.role_table import COLUMNS, TABLE, Occasion
-from manager.state.lifecycle.roles import SIGNS, Sign
+from manager.state.app_policies.role_table import COLUMNS, TABLE, Occasion
+from manager.state.app_policies.roles import SIGNS, Sign
 
 ROOT = Path(__file__).resolve().parents[2]
-ROLES, ROLE_TABLE = "state/lifecycle/roles.py", "state/lifecycle/role_table.py"
+ROLES, ROLE_TABLE = "state/app_policies/roles.py", "state/app_policies/role_table.py"
 UPTIME_WRITERS = {
     "apps/rollout/arrivals.py",
     "ingress/port_watch.py",
@@ -24,9 +24,9 @@ ROLE_READERS = {
     "backup/volume_restore/restore_requests.py",
     "backup/volume_restore/restore_start.py",
     "backup/volume_restore/running_jobs.py",
-    "state/lifecycle/failed_jobs.py",
-    "state/lifecycle/job_runs.py",
-    "state/lifecycle/limited_attempts.py",
+    "state/app_policies/failed_jobs.py",
+    "state/app_policies/job_runs.py",
+    "state/app_policies/limited_attempts.py",
 }
 """Whoever decides if an ended service runs again asks `ruling` instead."""
 GUESS = re.compile(
@@ -51,7 +51,7 @@ def test_only_the_role_reads_how_long_a_service_has_run() -> None:
 
 
 def test_only_the_known_modules_ask_for_a_role() -> None:
-    assert files_with(r"lifecycle\.roles import (\([^)]*|.*)\brole\b") == ROLE_READERS
+    assert files_with(r"app_policies\.roles import (\([^)]*|.*)\brole\b") == ROLE_READERS
 
 
 def test_no_other_function_is_named_like_a_guess() -> None:

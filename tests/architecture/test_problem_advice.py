@@ -32,7 +32,7 @@ def test_no_problem_of_an_app_spells_out_a_docker_command() -> None:
     files = (
         *(ROOT / "manager/monitoring/problems").glob("*.py"),
         *(ROOT / "manager/orchestration/scheduler").glob("*.py"),
-        ROOT / "manager/state/lifecycle/container_data.py",
+        ROOT / "manager/state/app_policies/container_data.py",
     )
     found = {
         file.name

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.nodes.membership.restart_records import SETTLE_SECONDS
-from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
+from manager.state.app_policies.restarting_nodes import is_overdue, restarting_nodes
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.nodes.restarts import RESTART_LIMIT, NodeRestart

@@ -1,6 +1,6 @@
 """Gives a task's new container the files of the one before it, outside their volumes.
 
-The managers choose the two (`manager.state.lifecycle.kept_files`). An ended container's
+The managers choose the two (`manager.state.app_policies.kept_files`). An ended container's
 writable layer is renamed, and a running one's is copied. Each step can be repeated after a
 crash of the agent or the host, and the files are in one of the containers at all times.
 """

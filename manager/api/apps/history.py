@@ -12,7 +12,7 @@ from manager.apps.api_views.job_runs import job_names, job_runs
 from manager.apps.history.versions import missing_app, stored_versions
 from manager.operations.lookup import find_service
 from manager.operations.operations import Operations
-from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.app_policies.dependencies import stored_dependencies
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_sees, current_caller

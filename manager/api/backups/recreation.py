@@ -22,7 +22,7 @@ from manager.backup.volume_restore.restore_plan import check_request
 from manager.backup.volume_restore.restore_requests import restore_status, start_restore
 from manager.backup.volumes.selection import check_app_name
 from manager.images.transfer import ImageTransfer
-from manager.state.lifecycle.restores import running_restore
+from manager.state.app_policies.restores import running_restore
 from manager.store.draft import Draft
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call

@@ -32,7 +32,7 @@ from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.unused import unused_volumes
 from manager.state.app_operations import check_admitted
-from manager.state.lifecycle.restores import check_of
+from manager.state.app_policies.restores import check_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles

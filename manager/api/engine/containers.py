@@ -15,7 +15,7 @@ from aiohttp import web
 
 from manager.agents.agent_http import agent_client, get
 from manager.api.backend import Backend
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.store.memory import Memory
 from shoal.common.clock import monotonic
 from shoal.common.engine_http import reverse_proxy

@@ -16,7 +16,7 @@ from manager.operations.cluster import TLSInfo, node_tls
 from manager.operations.list_filters import NODE_FILTERS, list_nodes
 from manager.operations.lookup import find_node
 from manager.operations.networks import route_conflicts_of
-from manager.state.lifecycle.restarting_nodes import is_overdue, restarting_nodes
+from manager.state.app_policies.restarting_nodes import is_overdue, restarting_nodes
 from manager.state.view import View, contact_address_of, mesh_of
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call

@@ -19,7 +19,7 @@ from manager.operations.lookup import find_service
 from manager.operations.service_checks.autoscaled_services import shown_replicas
 from manager.operations.service_checks.spec_defaults import as_swarm_reads
 from manager.operations.services import ServiceUpdate
-from manager.state.lifecycle.dockerenv import default_of
+from manager.state.app_policies.dockerenv import default_of
 from manager.state.serving import TaskCounts, count_tasks
 from manager.volumes.replication.notices import replication_notices
 from shoal.common.aio.late_imports import import_in_thread

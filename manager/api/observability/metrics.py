@@ -9,7 +9,7 @@ from manager.ingress.certificates.inventory import Inventory
 from manager.operations.operations import Operations
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.replicas import is_asleep
 from manager.state.serving import count_tasks
 from manager.state.view import View

@@ -21,9 +21,9 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.orchestration.tasks.slots import unreachable
 from manager.orchestration.updates.journal_entries import entries_of
+from manager.state.app_policies.job_runs import blocking_run
+from manager.state.app_policies.role_table import Occasion, command_for, ruling
 from manager.state.ip_versions import WILDCARDS, ip_version_of
-from manager.state.lifecycle.job_runs import blocking_run
-from manager.state.lifecycle.role_table import Occasion, command_for, ruling
 from manager.state.pauses import CRON_JOBS
 from manager.state.replicas import is_asleep
 from manager.state.serving import count_tasks, is_down, is_unhealthy

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from manager.apps.history.history_store import read_history
 from manager.apps.history.version_backups import backups_of
-from manager.state.lifecycle.begun_migrations import interruptions
-from manager.state.lifecycle.first_starts import is_starting_slowly, started_service
+from manager.state.app_policies.begun_migrations import interruptions
+from manager.state.app_policies.first_starts import is_starting_slowly, started_service
 from manager.state.view import View
 from shoal.model.apps.backup_or_restore import rollback_command
 from shoal.model.apps.first_starts import Migration

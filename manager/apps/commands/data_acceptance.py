@@ -5,7 +5,7 @@ from collections.abc import Collection
 from manager.apps.intents.selection import named_services
 from manager.operations.operations import Operations
 from manager.orchestration.services.first_start_records import accepting
-from manager.state.lifecycle.begun_migrations import interruptions
+from manager.state.app_policies.begun_migrations import interruptions
 from shoal.model.apps.names import service_key
 from shoal.model.changes import Group, Update
 from shoal.model.errors import FailedPrecondition

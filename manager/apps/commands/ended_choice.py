@@ -7,7 +7,7 @@ from msgspec import Struct, field
 from manager.apps.plan.reruns import NeedsAdmin
 from manager.apps.services.new_data import new_data
 from manager.orchestration.tasks.readiness import Readiness, readiness_of
-from manager.state.lifecycle.role_table import (
+from manager.state.app_policies.role_table import (
     Occasion,
     command_for,
     dependencies_of,

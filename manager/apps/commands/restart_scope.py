@@ -14,7 +14,7 @@ from manager.apps.services.spec_entries import container_of
 from manager.operations.operations import Operations
 from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.lifecycle.role_table import Occasion, command_for, ruling
+from manager.state.app_policies.role_table import Occasion, command_for, ruling
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.apps.files.project_binds import file_images

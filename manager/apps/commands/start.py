@@ -40,7 +40,7 @@ from manager.operations.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.state.app_operations import check_admitted
-from manager.state.lifecycle.role_table import command_for
+from manager.state.app_policies.role_table import command_for
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from manager.store.tables import tables_of

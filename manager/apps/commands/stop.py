@@ -18,9 +18,9 @@ from manager.operations.wait_until import wait_until
 from manager.orchestration.services.cron_jobs import run_start
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.app_operations import check_admitted
+from manager.state.app_policies.restores import running_restore
 from manager.state.kept_networks import is_kept_in_vain
 from manager.state.keyed_changes import delete
-from manager.state.lifecycle.restores import running_restore
 from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from manager.state.lifecycle.service_data import app_has_data
+from manager.state.app_policies.service_data import app_has_data
 from manager.state.view import View
 from shoal.model.defaults import image_content, is_job, is_periodic
 from shoal.model.spec.service import ServiceSpec

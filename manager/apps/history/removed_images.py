@@ -4,8 +4,8 @@ from datetime import datetime
 
 from manager.apps.history.versions import stored_versions
 from manager.apps.services.password_risks import stored_passwords
+from manager.state.app_policies.service_data import app_has_data
 from manager.state.keyed_changes import delete, edit
-from manager.state.lifecycle.service_data import app_has_data
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.updates import RemovedImages

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency, in_order
 from manager.apps.history.releases import History
 from manager.apps.history.versions import missing_app
-from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.app_policies.dependencies import stored_dependencies
 from manager.state.view import View
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name

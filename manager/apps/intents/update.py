@@ -16,7 +16,7 @@ from manager.orchestration.updates.rolled_back_images import (
     has_returned_to_deployed_image,
     rolled_back_images,
 )
-from manager.state.lifecycle.begun_migrations import has_slow_start
+from manager.state.app_policies.begun_migrations import has_slow_start
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of

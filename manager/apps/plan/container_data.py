@@ -20,7 +20,7 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.drain_risks import left_snapshots
 from manager.apps.services.service_risks import canary_risks, stop_risks
-from manager.state.lifecycle import container_data as rule
+from manager.state.app_policies import container_data as rule
 from manager.state.sidecars import linked_services
 from manager.state.view import View
 from manager.store.memory import Memory

@@ -6,8 +6,8 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from manager.agents.node_queries import AskAgent, NodeQueries, read_answer
-from manager.state.lifecycle import container_data as rule
-from manager.state.lifecycle.kept_files import holders, stored_paths
+from manager.state.app_policies import container_data as rule
+from manager.state.app_policies.kept_files import holders, stored_paths
 from manager.state.view import View, is_lost
 from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic

@@ -12,8 +12,8 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.volumes import dockerenv_survey
 from manager.apps.volumes.dockerenv_survey import Choice, Survey, withholding
+from manager.state.app_policies.dockerenv import default_of
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.dockerenv import default_of
 from manager.state.view import View
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
 from shoal.model.services.dockerenv import AppDockerenv, Default, old_volume_reason

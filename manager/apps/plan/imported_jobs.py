@@ -12,8 +12,8 @@ from manager.apps.plan.reruns import Reruns
 from manager.apps.render.target import Target
 from manager.apps.services.spec_entries import container_of
 from manager.orchestration.tasks.readiness import finished_run
-from manager.state.lifecycle.role_table import Occasion, command_for, ruling
-from manager.state.lifecycle.roles import is_older, is_written_by_cli
+from manager.state.app_policies.role_table import Occasion, command_for, ruling
+from manager.state.app_policies.roles import is_older, is_written_by_cli
 from manager.state.view import View
 from shoal.model.apps.one_shot import job_mode
 from shoal.model.apps.scale import is_same_spec

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from msgspec.structs import replace
 
 from manager.operations.wait_until import wait_until
-from manager.state.lifecycle import kept_files
+from manager.state.app_policies import kept_files
 from manager.state.view import View
 from manager.store.memory import Memory
 from shoal.model.apps.files.project_binds import seed_images

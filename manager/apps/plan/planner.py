@@ -53,7 +53,7 @@ from manager.operations.services import ServiceUpdate, changed_service, new_serv
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.orchestration.tasks.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.tasks.slots import has_same_tasks
-from manager.state.lifecycle.kept_files import has_same_container, recreating_count
+from manager.state.app_policies.kept_files import has_same_container, recreating_count
 from manager.state.member_groups import groups_of_specs, specs_after
 from manager.state.view import View, is_stopped
 from manager.store.commit import fold

@@ -12,8 +12,8 @@ from manager.apps.services.new_data import NewData, new_data, unused_data
 from manager.apps.services.service_specs import as_one_off, named
 from manager.orchestration.tasks.readiness import finished_run, readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
-from manager.state.lifecycle.dependencies import all_dependencies
-from manager.state.lifecycle.role_table import (
+from manager.state.app_policies.dependencies import all_dependencies
+from manager.state.app_policies.role_table import (
     Occasion,
     Ruling,
     command_for,
@@ -21,7 +21,7 @@ from manager.state.lifecycle.role_table import (
     other_data_notice,
     ruling,
 )
-from manager.state.lifecycle.roles import is_older
+from manager.state.app_policies.roles import is_older
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job, replicas_of, update_rule

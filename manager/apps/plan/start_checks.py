@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import Forecast
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all, run_by_key
 from shoal.model.api.apps.deploys import PlannedChange

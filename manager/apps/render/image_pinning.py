@@ -24,7 +24,7 @@ from manager.apps.render.platform_notices import (
     platform_notices,
     unknown_platform_notices,
 )
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.source_grants import renewal_advice
 from manager.state.view import View, managers_in
 from shoal.common.aio.concurrent import run_by_key

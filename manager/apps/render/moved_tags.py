@@ -11,7 +11,7 @@ from manager.apps.history.removed_images import removed_images
 from manager.apps.history.version_notes import note_of
 from manager.apps.history.versions import stored_versions
 from manager.apps.intents.kinds import Deploy, StaleTag
-from manager.state.lifecycle.service_data import app_has_data
+from manager.state.app_policies.service_data import app_has_data
 from manager.state.view import View
 from shoal.model.apps.updates import update_command
 from shoal.model.apps.versions import VersionState

@@ -14,7 +14,7 @@ from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.reporting.wording import failure_of
 from manager.apps.verdict.verdict import NOT_READY, Failed, ServiceVerdict, slow_task_of
 from manager.operations.operations import Operations
-from manager.state.lifecycle.first_starts import started_service
+from manager.state.app_policies.first_starts import started_service
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time

@@ -9,7 +9,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.services.member_readiness import Presence, Presences, joining_time
 from manager.orchestration.tasks.slots import has_same_tasks
-from manager.state.lifecycle.unhealthy_tasks import record_of
+from manager.state.app_policies.unhealthy_tasks import record_of
 from manager.state.member_groups import groups_of_specs, specs_after
 from manager.state.serving import is_on_down_node, is_unhealthy
 from manager.state.view import View

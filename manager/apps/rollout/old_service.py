@@ -8,7 +8,7 @@ from datetime import timedelta
 from manager.apps.plan.steps import ServiceStep
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.tasks.unrestored import lacks_restored_data
-from manager.state.lifecycle.begun_migrations import forbids_rollback
+from manager.state.app_policies.begun_migrations import forbids_rollback
 from manager.state.view import View
 from shoal.model.defaults import mode_of
 from shoal.model.objects import Service

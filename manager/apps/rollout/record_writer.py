@@ -19,10 +19,10 @@ from manager.apps.rollout.spec_writer import SpecWriter
 from manager.operations.operations import Operations
 from manager.orchestration.updates.journal_entries import journaled
 from manager.state.app_operations import operation_of
+from manager.state.app_policies.role_table import left_to_admin
 from manager.state.caller_rights import lost_rights
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
-from manager.state.lifecycle.role_table import left_to_admin
 from manager.state.view import View, is_stopped
 from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted

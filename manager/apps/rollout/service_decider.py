@@ -30,8 +30,8 @@ from manager.orchestration.tasks.slots import OutdatedTasks, has_same_tasks, unr
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.orchestration.updates.rollback_target import has_working_spec
-from manager.state.lifecycle.first_starts import has_migrating_canary
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.first_starts import has_migrating_canary
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.replicas import is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import is_healthy

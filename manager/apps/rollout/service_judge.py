@@ -30,8 +30,8 @@ from manager.orchestration.updates.rollback_target import (
     fallback_spec,
     has_working_tasks,
 )
-from manager.state.lifecycle.begun_migrations import forbids_rollback
-from manager.state.lifecycle.waiting_replicas import has_present_task
+from manager.state.app_policies.begun_migrations import forbids_rollback
+from manager.state.app_policies.waiting_replicas import has_present_task
 from manager.state.view import View
 from shoal.model.apps.scale import with_scale_of
 from shoal.model.defaults import is_job, update_rule

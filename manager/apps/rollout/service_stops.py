@@ -14,9 +14,9 @@ from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of, unreachable
+from manager.state.app_policies.failed_jobs import tasks_to_give_up
+from manager.state.app_policies.role_table import Occasion, ruling
 from manager.state.keyed_changes import delete, put
-from manager.state.lifecycle.failed_jobs import tasks_to_give_up
-from manager.state.lifecycle.role_table import Occasion, ruling
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import short_name

@@ -16,7 +16,7 @@ from manager.orchestration.scheduler.volume_advice import (
 from manager.orchestration.scheduler.volume_groups import move_command, moving_together
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
-from manager.state.lifecycle.container_data import is_expendable
+from manager.state.app_policies.container_data import is_expendable
 from manager.state.member_groups import group_of
 from manager.state.service_steps import ServiceSteps
 from manager.state.serving import gets_requests

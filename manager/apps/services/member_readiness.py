@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from enum import Enum, auto
 
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.serving import gets_requests
 from manager.state.view import View
 from shoal.model.defaults import update_rule

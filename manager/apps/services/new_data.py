@@ -10,8 +10,8 @@ from datetime import datetime
 from typing import NamedTuple
 
 from manager.orchestration.scheduler.volume_claims import is_abandoned
-from manager.state.lifecycle.restores import is_being_restored
-from manager.state.lifecycle.service_data import has_data
+from manager.state.app_policies.restores import is_being_restored
+from manager.state.app_policies.service_data import has_data
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.versions import app_of, short_name

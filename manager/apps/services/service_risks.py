@@ -4,13 +4,13 @@ from collections.abc import Iterable
 
 from manager.orchestration.services.replicated_mode import removed_by_scaling
 from manager.orchestration.tasks.slots import compare_specs
-from manager.state.lifecycle.first_starts import (
+from manager.state.app_policies.first_starts import (
     may_be_migrating,
     migrating_clients,
     migrating_tasks,
     started_service,
 )
-from manager.state.lifecycle.migrating_runs import runs_cut_off_by
+from manager.state.app_policies.migrating_runs import runs_cut_off_by
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.risks import (
     RiskKind,

@@ -10,7 +10,7 @@ from manager.operations.service_checks.service_networks import resolve_networks
 from manager.operations.service_checks.spec_defaults import canonical_service
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import compare_specs
-from manager.state.lifecycle.lone_workers import DEFAULT_ROLLBACK, may_be_lone_worker
+from manager.state.app_policies.lone_workers import DEFAULT_ROLLBACK, may_be_lone_worker
 from manager.state.replicas import effective_replicas
 from manager.state.view import View
 from shoal.model.apps.versions import app_of

@@ -1,7 +1,7 @@
 """Tells users which replicas an update has left waiting for a node. Pure."""
 
 from manager.orchestration.tasks.slots import OutdatedTasks
-from manager.state.lifecycle.waiting_replicas import WaitingReplicas
+from manager.state.app_policies.waiting_replicas import WaitingReplicas
 from manager.state.serving import gets_requests, is_down
 from manager.state.view import View
 from shoal.model.apps.versions import short_name

@@ -32,13 +32,13 @@ from manager.orchestration.tasks.readiness import (
 )
 from manager.orchestration.tasks.slots import awaits_reboot, slot_key_of, stopping, unreachable
 from manager.orchestration.tasks.update_rules import rule_of
-from manager.state.lifecycle.begun_migrations import has_no_time_limit
-from manager.state.lifecycle.early_exits import awaited_imports, counted_exits
-from manager.state.lifecycle.job_runs import blocking_run
-from manager.state.lifecycle.restarting_nodes import restarting_nodes
-from manager.state.lifecycle.roles import SERVER_UPTIME, Kind, Sign, is_being_created, role
-from manager.state.lifecycle.service_data import ran_before_restore
-from manager.state.lifecycle.waiting_replicas import awaited_silent_node
+from manager.state.app_policies.begun_migrations import has_no_time_limit
+from manager.state.app_policies.early_exits import awaited_imports, counted_exits
+from manager.state.app_policies.job_runs import blocking_run
+from manager.state.app_policies.restarting_nodes import restarting_nodes
+from manager.state.app_policies.roles import SERVER_UPTIME, Kind, Sign, is_being_created, role
+from manager.state.app_policies.service_data import ran_before_restore
+from manager.state.app_policies.waiting_replicas import awaited_silent_node
 from manager.state.serving import awaits_sidecars, count_tasks, is_wanted_and_starting
 from manager.state.sidecars import network_sidecars
 from manager.state.stop_times import stop_time

@@ -7,12 +7,12 @@ from typing import NamedTuple
 
 from manager.orchestration.tasks.readiness import Readiness, trouble_of
 from manager.orchestration.tasks.slots import stopping, unreachable
-from manager.state.lifecycle.begun_migrations import resumed_migration
-from manager.state.lifecycle.first_starts import is_starting_slowly
-from manager.state.lifecycle.job_runs import awaited_run, is_run
-from manager.state.lifecycle.migration_turns import awaited_migration
-from manager.state.lifecycle.restarting_nodes import is_restarting
-from manager.state.lifecycle.waiting_replicas import awaited_silent_node
+from manager.state.app_policies.begun_migrations import resumed_migration
+from manager.state.app_policies.first_starts import is_starting_slowly
+from manager.state.app_policies.job_runs import awaited_run, is_run
+from manager.state.app_policies.migration_turns import awaited_migration
+from manager.state.app_policies.restarting_nodes import is_restarting
+from manager.state.app_policies.waiting_replicas import awaited_silent_node
 from manager.state.stop_times import stop_time
 from manager.state.view import View, is_lost, is_shutting_down
 from shoal.model.apps.first_starts import Migration

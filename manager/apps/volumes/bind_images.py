@@ -8,7 +8,7 @@ from manager.apps.history.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.operations.operations import Operations
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.source_grants import held_grants, made_digests
 from manager.state.view import managers_in
 from shoal.common.aio.concurrent import run_all

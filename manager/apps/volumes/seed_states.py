@@ -8,7 +8,7 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.volumes.bind_volumes import nodes_with
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.model.api.routes.shoal_routes import VOLUME_SEED_STATE
 from shoal.model.apps.files.project_binds import SeedState

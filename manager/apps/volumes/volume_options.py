@@ -15,7 +15,7 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, ListedVolume, VolumeList
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.service_steps import ServiceSteps
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all

@@ -18,7 +18,7 @@ from manager.automation.autoscaling.room import (
     room_for_replicas,
 )
 from manager.ingress.traffic.watch import TrafficWatch
-from manager.state.lifecycle.found_data import has_found_data
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.replicas import effective_replicas, rescaling
 from manager.state.view import is_stopped
 from manager.store.commit import Commit

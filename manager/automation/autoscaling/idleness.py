@@ -4,7 +4,7 @@ import msgspec
 
 from manager.automation.autoscaling.observation import is_in_release
 from manager.ingress.traefik_service import proxy_service
-from manager.state.lifecycle.found_data import has_found_data
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.serving import gets_requests
 from manager.state.view import View
 from shoal.model.ids import TaskID

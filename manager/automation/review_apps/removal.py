@@ -20,9 +20,9 @@ from manager.automation.review_apps.claims import ending
 from manager.operations.operations import Operations
 from manager.operations.wait_until import wait_until
 from manager.orchestration.controller_runner import Context
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.keyed_changes import edit
 from manager.state.keyed_kinds import Lifetime, Owner, kinds_of, records_of
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.pauses import REVIEW_EXPIRY
 from manager.state.view import View
 from manager.volumes.replication.requests import pending_request, plan_removal

@@ -17,8 +17,8 @@ from manager.backup.recreation.progress import noting, progress_in
 from manager.backup.volumes.coverage import AppVolume, all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import claim_of, shared_plugins
+from manager.state.app_policies.dependencies import stored_dependencies
 from manager.state.keyed_changes import delete, insert, put
-from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.view import View, adopted_volumes, is_stopped
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_temporary

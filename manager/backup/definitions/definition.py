@@ -22,8 +22,8 @@ from manager.backup.volumes.coverage import volumes_of_app
 from manager.operations.credentials import registry_auth_of
 from manager.operations.lookup import visible_networks
 from manager.operations.secrets_and_configs import secret_bytes
-from manager.state.lifecycle.dockerenv import default_of
-from manager.state.lifecycle.roles import role
+from manager.state.app_policies.dockerenv import default_of
+from manager.state.app_policies.roles import role
 from manager.state.pull_policies import is_never_pulled
 from manager.state.view import View
 from manager.store.encryption import Sealer

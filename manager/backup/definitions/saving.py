@@ -37,8 +37,8 @@ from manager.backup.take_over import unpruned_since
 from manager.backup.volumes.job_tools import failure_text
 from manager.backup.volumes.status import Schedule, schedule_of
 from manager.backup.volumes.storages import read_saved
+from manager.state.app_policies.restores import is_being_restored
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import is_being_restored
 from manager.store.encryption import Sealer
 from shoal.common.backup.restic import Snapshot
 from shoal.model.backups.app_definitions import DefinitionBackup

@@ -9,8 +9,8 @@ from manager.backup.images.status import LONGEST
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import deployed_apps
 from manager.backup.volumes.status import Schedule, records_of_app, schedule_of
+from manager.state.app_policies.restores import is_being_restored
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View, is_review_app
 from shoal.model.api.volume_backups import DefinitionStatus
 from shoal.model.backups.app_definitions import DefinitionBackup

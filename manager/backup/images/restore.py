@@ -13,8 +13,8 @@ from manager.backup.images.status import NeededImage, needed_images, stored_dige
 from manager.backup.images.to_node import load_images
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, newest_with
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.keyed_changes import delete, edit
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
 from shoal.common.backup.restic import Snapshot

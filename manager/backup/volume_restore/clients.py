@@ -19,11 +19,11 @@ from manager.orchestration.tasks.readiness import (
     readiness_of,
     update_state,
 )
-from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.role_table import Occasion, other_data_notice, ruling
-from manager.state.lifecycle.service_calls import used_services
-from manager.state.lifecycle.service_data import ran_before_restore
-from manager.state.lifecycle.waiting_replicas import has_present_task
+from manager.state.app_policies.dependencies import all_dependencies, stored_dependencies
+from manager.state.app_policies.role_table import Occasion, other_data_notice, ruling
+from manager.state.app_policies.service_calls import used_services
+from manager.state.app_policies.service_data import ran_before_restore
+from manager.state.app_policies.waiting_replicas import has_present_task
 from manager.state.member_groups import is_certain_member
 from manager.state.view import View, is_stopped
 from manager.store.memory import Memory

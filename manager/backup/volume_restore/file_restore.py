@@ -26,8 +26,8 @@ from manager.operations.operations import Operations
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, obstacle_to
+from manager.state.app_policies.restores import check_of
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import check_of
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.volumes.moves import places_of, stopped_hold

@@ -12,8 +12,8 @@ from manager.apps.history.versions import running_rollout
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.volume_restore.clients import should_run
 from manager.backup.volumes.volume_users import services_using
+from manager.state.app_policies.dependencies import stored_dependencies
 from manager.state.keyed_changes import delete
-from manager.state.lifecycle.dependencies import stored_dependencies
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.backups.restore_checks import RestoreCheck

@@ -43,8 +43,8 @@ from manager.operations.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
+from manager.state.app_policies.restores import check_of
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import check_of
 from manager.state.view import is_stopped, primary_of
 from shoal.common.aio.copy_watch import begin_counting, replacing_data
 from shoal.model.api.volume_backups import BackupSource, RestoreState

@@ -13,11 +13,11 @@ from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, check_admitted
+from manager.state.app_policies.restores import check_of
+from manager.state.app_policies.roles import Kind, role
+from manager.state.app_policies.service_data import ran_before_restore
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import check_of
-from manager.state.lifecycle.roles import Kind, role
-from manager.state.lifecycle.service_data import ran_before_restore
 from manager.state.view import View
 from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import caller_is_limited

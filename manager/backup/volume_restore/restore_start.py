@@ -31,12 +31,12 @@ from manager.orchestration.slots.transitions import Order, stop, successor
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.rollback_target import has_working_tasks
-from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.early_exits import DEPENDENCY_START
-from manager.state.lifecycle.first_starts import is_starting_slowly
-from manager.state.lifecycle.restores import check_of
-from manager.state.lifecycle.roles import Kind, is_reachable, role
-from manager.state.lifecycle.service_data import ran_before_restore
+from manager.state.app_policies.dependencies import all_dependencies, stored_dependencies
+from manager.state.app_policies.early_exits import DEPENDENCY_START
+from manager.state.app_policies.first_starts import is_starting_slowly
+from manager.state.app_policies.restores import check_of
+from manager.state.app_policies.roles import Kind, is_reachable, role
+from manager.state.app_policies.service_data import ran_before_restore
 from manager.state.view import is_stopped
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.waiting import wait_for_event

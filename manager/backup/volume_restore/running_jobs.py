@@ -15,7 +15,7 @@ from manager.operations.store_writer import WriteChecks
 from manager.orchestration.services.cron_jobs import giving_up_run
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import unreachable
-from manager.state.lifecycle.roles import Sign, role
+from manager.state.app_policies.roles import Sign, role
 from manager.state.view import View, is_stopped
 from manager.state.writer_handover import has_started
 from shoal.model.apps.lifecycle import is_one_off, is_temporary

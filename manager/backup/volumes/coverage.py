@@ -14,7 +14,7 @@ from manager.orchestration.scheduler.volume_claims import (
     shared_plugins,
 )
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
-from manager.state.lifecycle.found_data import found_paths
+from manager.state.app_policies.found_data import found_paths
 from manager.state.view import View, adopted_volumes, is_lost, is_review_app, primary_of
 from shoal.model.api.volume_backups import UncoveredData, is_same_volume
 from shoal.model.apps.lifecycle import is_temporary

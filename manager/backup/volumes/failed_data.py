@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.lifecycle.service_data import ran_before_restore
+from manager.state.app_policies.service_data import ran_before_restore
 from manager.state.view import View, is_stopped
 from shoal.model.backups.restore_checks import RestoreCheck
 from shoal.model.backups.unfinished_restores import UnfinishedRestore

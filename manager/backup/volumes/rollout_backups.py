@@ -18,9 +18,9 @@ from manager.backup.volumes.status import (
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_holds import users_of
+from manager.state.app_policies.restores import has_replaced_data, running_restore
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.restores import has_replaced_data, running_restore
 from manager.state.view import View
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.backup_or_restore import BackupRule, DataWork, KeptSnapshot, Stage

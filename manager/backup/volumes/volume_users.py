@@ -1,6 +1,6 @@
 """Finds the services that mount a volume. Pure."""
 
-from manager.state.lifecycle.service_data import mounts_volume
+from manager.state.app_policies.service_data import mounts_volume
 from manager.state.view import View
 from shoal.model.objects import Service
 

@@ -24,11 +24,11 @@ from manager.dispatcher.assignments.secrets_and_configs import (
 )
 from manager.ingress.backends import is_routed, routed_ports
 from manager.ingress.traefik_service import is_proxy_spec
+from manager.state.app_policies.dockerenv import default_of
+from manager.state.app_policies.restart_policy import restart_rule_of
+from manager.state.app_policies.unattended_tasks import is_backend
+from manager.state.app_policies.unhealthy_tasks import keeps_published_ports
 from manager.state.ip_versions import ip_version_of
-from manager.state.lifecycle.dockerenv import default_of
-from manager.state.lifecycle.restart_policy import restart_rule_of
-from manager.state.lifecycle.unattended_tasks import is_backend
-from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports
 from manager.state.pull_policies import is_never_pulled
 from manager.state.serving import is_deployed_app, is_last_to_stop, is_on_down_node
 from manager.state.view import View, ingress_of, managers_in

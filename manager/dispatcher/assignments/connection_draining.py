@@ -19,7 +19,7 @@ from manager.dispatcher.assignments.network_assignments import (
 )
 from manager.ingress.backends import is_routed
 from manager.ingress.traefik_service import proxy_tasks
-from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.app_policies.restarting_nodes import is_restarting
 from manager.state.serving import is_down, is_last_to_stop
 from manager.state.view import View
 from shoal.model.apps.versions import app_of

@@ -6,7 +6,7 @@ event. It is computed anew after each batch, but only while such a node exists.
 
 from collections.abc import Iterable
 
-from manager.state.lifecycle.unattended_tasks import is_unattended, keeps_requests
+from manager.state.app_policies.unattended_tasks import is_unattended, keeps_requests
 from manager.state.view import View
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID, TaskID

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from manager.ingress.handover import app_routes, orphans_of
+from manager.state.app_policies.unattended_tasks import is_backend
 from manager.state.kept_networks import aliases_of, kept_aliases
-from manager.state.lifecycle.unattended_tasks import is_backend
 from manager.state.planned_gaps import holds_requests
 from manager.state.serving import is_down, is_wanted_and_starting
 from manager.state.view import View

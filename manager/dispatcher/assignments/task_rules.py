@@ -1,13 +1,17 @@
-"""Tells agents which rules of `manager.state.lifecycle` apply to each of their tasks. Pure."""
+"""Tells agents which rules of `manager.state.app_policies` apply to each of their tasks. Pure."""
 
 from collections.abc import Iterable, Sequence
 from functools import cache, partial
 
 from msgspec.structs import replace
 
-from manager.state.lifecycle.app_facts import AppFacts, facts_of_app
-from manager.state.lifecycle.first_starts import may_start_slowly, needs_signs, started_service
-from manager.state.lifecycle.kept_files import (
+from manager.state.app_policies.app_facts import AppFacts, facts_of_app
+from manager.state.app_policies.first_starts import (
+    may_start_slowly,
+    needs_signs,
+    started_service,
+)
+from manager.state.app_policies.kept_files import (
     file_source,
     handover_to,
     has_files,
@@ -16,9 +20,9 @@ from manager.state.lifecycle.kept_files import (
     slots_with_files,
     stored_paths,
 )
-from manager.state.lifecycle.local_restarts import local_restarts
-from manager.state.lifecycle.service_data import has_data
-from manager.state.lifecycle.unhealthy_tasks import is_spared
+from manager.state.app_policies.local_restarts import local_restarts
+from manager.state.app_policies.service_data import has_data
+from manager.state.app_policies.unhealthy_tasks import is_spared
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStarts
 from shoal.model.apps.members.unhealthy_members import UnhealthyMember

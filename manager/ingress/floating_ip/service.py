@@ -4,7 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
-from manager.state.lifecycle.restarting_nodes import is_overdue
+from manager.state.app_policies.restarting_nodes import is_overdue
 from manager.state.serving import is_down
 from manager.state.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload

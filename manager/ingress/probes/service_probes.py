@@ -20,9 +20,9 @@ from yarl import URL
 
 from manager.ingress.probes.site_map import SiteMap
 from manager.ingress.traefik_service import active_settings
+from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.cut_off_nodes import BrokenPaths
 from manager.state.ip_versions import ip_version_of
-from manager.state.lifecycle.restarting_nodes import counts_as_ready
 from manager.state.service_steps import ServiceSteps
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all

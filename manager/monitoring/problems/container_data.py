@@ -11,8 +11,8 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.left_files import left_files
 from manager.monitoring.problems.service_actions import ServiceActions, edit_project
 from manager.monitoring.problems.wording import listed, sentences
-from manager.state.lifecycle import container_data as rule
-from manager.state.lifecycle.kept_files import holders
+from manager.state.app_policies import container_data as rule
+from manager.state.app_policies.kept_files import holders
 from manager.state.service_steps import compose_key, deploy_step, is_pasted_app
 from manager.state.view import View, is_lost
 from shoal.model.access.api import Role

@@ -8,7 +8,7 @@ from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
 from manager.orchestration.services.cron_jobs import run_start
 from manager.orchestration.tasks.cron_schedules import job_times, schedules_of
-from manager.state.lifecycle.job_runs import blocking_run
+from manager.state.app_policies.job_runs import blocking_run
 from manager.state.view import View
 from shoal.model.api.problems import OF_CRON_RUN, Problem, ProblemKind, Severity
 from shoal.model.defaults import is_periodic

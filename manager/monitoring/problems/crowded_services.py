@@ -18,7 +18,7 @@ from manager.orchestration.scheduler.movable import (
 )
 from manager.orchestration.scheduler.path_pins import pins_of
 from manager.orchestration.scheduler.volume_hosts import has_local_data
-from manager.state.lifecycle.found_data import has_found_data
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.serving import gets_requests, is_deployed_app
 from manager.state.view import View, is_shutting_down
 from shoal.model.api.problems import ON_ONE_NODE, Action, Problem, ProblemKind, Severity

@@ -68,8 +68,8 @@ from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
 from manager.monitoring.problems.ways_back import with_ways_back
 from manager.monitoring.problems.wrong_ports import wrong_ports
-from manager.state.lifecycle.begun_migrations import has_no_time_limit
-from manager.state.lifecycle.job_runs import blocking_run
+from manager.state.app_policies.begun_migrations import has_no_time_limit
+from manager.state.app_policies.job_runs import blocking_run
 from manager.state.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID

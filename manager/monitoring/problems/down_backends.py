@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from manager.monitoring.problems.advice import activations
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import sentences
-from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.lifecycle.service_calls import needed_services
+from manager.state.app_policies.restart_policy import ended_by_itself
+from manager.state.app_policies.service_calls import needed_services
 from manager.state.replicas import is_asleep
 from manager.state.serving import count_tasks, gets_requests
 from manager.state.view import View, creation_order, is_lost, is_stopped

@@ -9,8 +9,8 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.orchestration.tasks.readiness import trouble_of
-from manager.state.lifecycle.begun_migrations import has_no_time_limit, interruptions
-from manager.state.lifecycle.first_starts import started_service
+from manager.state.app_policies.begun_migrations import has_no_time_limit, interruptions
+from manager.state.app_policies.first_starts import started_service
 from manager.state.view import View
 from shoal.model.access.api import Role
 from shoal.model.api.problems import (

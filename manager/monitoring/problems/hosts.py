@@ -18,8 +18,8 @@ from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import starting_empty, volume_actions
 from manager.monitoring.problems.waiting_jobs import waiting_jobs
 from manager.monitoring.problems.wording import listed, sentences, size
-from manager.state.lifecycle.restarting_nodes import is_restarting
-from manager.state.lifecycle.unattended_tasks import keeps_requests
+from manager.state.app_policies.restarting_nodes import is_restarting
+from manager.state.app_policies.unattended_tasks import keeps_requests
 from manager.state.serving import awaits_successor
 from manager.state.view import View, contact_address_of, has_mesh, is_lost
 from shoal.model.access.api import Role

@@ -10,8 +10,8 @@ from itertools import pairwise
 
 from manager.apps.history.releases import History, is_of_settings
 from manager.monitoring.problems.facts import Facts
-from manager.state.lifecycle.dependencies import all_dependencies, stored_dependencies
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.dependencies import all_dependencies, stored_dependencies
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.view import View
 from shoal.model.api.problems import Problem
 from shoal.model.apps.scale import is_same_spec

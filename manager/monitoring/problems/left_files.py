@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import listed, sentences
-from manager.state.lifecycle.container_data import ignoring_label, is_checked
+from manager.state.app_policies.container_data import ignoring_label, is_checked
 from manager.state.view import View, is_lost
 from shoal.model.access.api import Role
 from shoal.model.api.problems import OUTSIDE_VOLUMES, Action, Problem, ProblemKind, Severity

@@ -9,7 +9,7 @@ from manager.monitoring.problems.down_backends import OF_PROGRAMS, OF_REQUESTS
 from manager.monitoring.problems.service_actions import deploy_again
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.wording import sentences
-from manager.state.lifecycle.service_calls import needed_services
+from manager.state.app_policies.service_calls import needed_services
 from manager.state.serving import awaits_successor, gets_requests, is_down
 from manager.state.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity

@@ -6,8 +6,8 @@ from manager.monitoring.problems.hosts import bring_back
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.orchestration.tasks.missing_sidecars import missing_sidecars
-from manager.state.lifecycle.frozen_backends import FrozenBackend, frozen_backends
-from manager.state.lifecycle.service_calls import needs
+from manager.state.app_policies.frozen_backends import FrozenBackend, frozen_backends
+from manager.state.app_policies.service_calls import needs
 from manager.state.serving import is_deployed_app
 from manager.state.view import View, is_stopped
 from shoal.model.api.problems import CUT_OFF, WITHOUT_SIDECAR, Problem, ProblemKind, Severity

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.backup.volumes.volume_users import services_using
 from manager.monitoring.problems.last_changes import RECENT
 from manager.monitoring.problems.wording import sentences
-from manager.state.lifecycle.restores import check_of
+from manager.state.app_policies.restores import check_of
 from manager.state.view import View
 from shoal.model.access.api import Role
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request

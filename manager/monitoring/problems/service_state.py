@@ -18,7 +18,7 @@ from manager.orchestration.tasks.readiness import (
     update_state,
 )
 from manager.orchestration.tasks.slots import by_slot
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.serving import (
     gets_requests,
     is_on_down_node,

@@ -21,8 +21,8 @@ from manager.orchestration.restarts.unhealthy_members import is_member, why_kept
 from manager.orchestration.scheduler.movable import has_other_node
 from manager.orchestration.scheduler.volume_nodes import is_lost_disk_of_member
 from manager.orchestration.tasks.readiness import NO_NODE, PAUSED, trouble_of, update_state
-from manager.state.lifecycle.failed_jobs import attempts_notice, repeat_notice
-from manager.state.lifecycle.unhealthy_tasks import keeps_published_ports, record_of
+from manager.state.app_policies.failed_jobs import attempts_notice, repeat_notice
+from manager.state.app_policies.unhealthy_tasks import keeps_published_ports, record_of
 from manager.state.serving import is_unhealthy
 from manager.state.slot_marks import was_given_up
 from manager.state.view import View

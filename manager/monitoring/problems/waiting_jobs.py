@@ -4,7 +4,7 @@ from shlex import quote
 from typing import NamedTuple
 
 from manager.monitoring.problems.wording import listed
-from manager.state.lifecycle.job_runs import is_unattended_run
+from manager.state.app_policies.job_runs import is_unattended_run
 from manager.state.view import View
 from shoal.model.access.api import Role
 from shoal.model.api.problems import Action

@@ -17,7 +17,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.last_changes import RECENT, LastChanges
 from manager.monitoring.problems.wording import sentences
 from manager.orchestration.restarts.unhealthy_members import is_member
-from manager.state.lifecycle.begun_migrations import has_no_time_limit
+from manager.state.app_policies.begun_migrations import has_no_time_limit
 from manager.state.service_steps import ServiceSteps
 from manager.state.serving import is_unhealthy
 from manager.state.view import View

@@ -22,9 +22,9 @@ from manager.orchestration.nodes.node_health import (
     in_grace_period,
     last_heard,
 )
-from manager.state.lifecycle.job_runs import is_run
-from manager.state.lifecycle.restarting_nodes import is_restarting
-from manager.state.lifecycle.unattended_tasks import is_unattended
+from manager.state.app_policies.job_runs import is_run
+from manager.state.app_policies.restarting_nodes import is_restarting
+from manager.state.app_policies.unattended_tasks import is_unattended
 from manager.state.serving import is_down, is_wanted_and_running
 from manager.state.view import View
 from manager.store.commit import Commit

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from manager.orchestration.nodes.node_health import awaits_probe, latest_due
-from manager.state.keyed_changes import insert
-from manager.state.lifecycle.restarting_nodes import (
+from manager.state.app_policies.restarting_nodes import (
     is_overdue,
     is_restarting,
     may_miss_announcements,
     recorded_restarts,
 )
+from manager.state.keyed_changes import insert
 from manager.state.view import View
 from manager.store.commit import Commit
 from manager.store.memory import Memory

@@ -8,9 +8,9 @@ from collections.abc import Iterable
 
 from manager.orchestration.control_loop.service_rules import tasks_or_their_node
 from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.state.app_policies.dependencies import is_awaited_job
+from manager.state.app_policies.service_data import is_data_gone
 from manager.state.killed_tasks import killed_at_work
-from manager.state.lifecycle.dependencies import is_awaited_job
-from manager.state.lifecycle.service_data import is_data_gone
 from manager.state.view import View
 from shoal.model.access.records import AppUser, OidcProvider, User
 from shoal.model.apps.first_starts import FirstStarts, Migrations

@@ -7,8 +7,8 @@ from manager.orchestration.control_loop import (
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.orchestration.tasks.stop_order import is_being_emptied
-from manager.state.lifecycle.unattended_tasks import is_unattended
-from manager.state.lifecycle.waiting_replicas import is_absent
+from manager.state.app_policies.unattended_tasks import is_unattended
+from manager.state.app_policies.waiting_replicas import is_absent
 from manager.state.serving import is_unhealthy
 from manager.state.view import View
 from shoal.model.api.volume_transfer import VolumeHold

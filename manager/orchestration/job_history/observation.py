@@ -18,7 +18,7 @@ from manager.orchestration.tasks.cron_schedules import (
     schedules_of,
     tasks_in_progress,
 )
-from manager.state.lifecycle.restores import is_being_restored
+from manager.state.app_policies.restores import is_being_restored
 from manager.state.pauses import CRON_JOBS
 from manager.state.view import View, is_stopped
 from shoal.model.apps.job_history import JobHistory, JobRun, Obstacle, RunState, Trigger

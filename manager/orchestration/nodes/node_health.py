@@ -15,7 +15,7 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.orchestration.tasks.clock_skew import is_in_future
-from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.app_policies.restarting_nodes import is_restarting
 from manager.state.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval

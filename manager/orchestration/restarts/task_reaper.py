@@ -18,15 +18,15 @@ import msgspec
 from manager.orchestration.tasks.new_tasks import iteration_of
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.tasks.slots import by_slot, last_task, slot_key_of
-from manager.state.keyed_kinds import APP_HISTORY, records_of
-from manager.state.lifecycle.container_data import is_checked
-from manager.state.lifecycle.kept_files import (
+from manager.state.app_policies.container_data import is_checked
+from manager.state.app_policies.kept_files import (
     has_files,
     last_holder,
     last_with_files,
     passes_files,
 )
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.restart_policy import ended_by_itself
+from manager.state.keyed_kinds import APP_HISTORY, records_of
 from manager.state.slot_marks import stays_ended
 from manager.state.start_failures import SPARE_TRIES, start_error
 from manager.state.view import View

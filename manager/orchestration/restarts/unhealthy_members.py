@@ -17,8 +17,8 @@ from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.global_nodes import takes_tasks_now
 from manager.orchestration.tasks.readiness import waiting_of
 from manager.orchestration.tasks.slots import OutdatedTasks, slot_key_of
+from manager.state.app_policies.unhealthy_tasks import next_attempt_at, why_not_replaced
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.unhealthy_tasks import next_attempt_at, why_not_replaced
 from manager.state.member_groups import group_of
 from manager.state.replicas import effective_replicas
 from manager.state.serving import gets_requests, is_unhealthy

@@ -7,14 +7,14 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from manager.orchestration.scheduler.spread import label_readers
-from manager.state.lifecycle.kept_files import (
+from manager.state.app_policies.kept_files import (
     file_source,
     handover_to,
     home_of,
     slots_with_files,
     stored_paths,
 )
-from manager.state.lifecycle.local_restarts import has_worked
+from manager.state.app_policies.local_restarts import has_worked
 from manager.state.node_fit.filters import Filter
 from manager.state.sidecars import is_living
 from manager.state.view import View, creation_order

@@ -12,8 +12,8 @@ from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.orchestration.scheduler.volume_nodes import details_of
 from manager.orchestration.tasks.update_rules import moves_without_stop
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.cut_off_nodes import BrokenPaths
-from manager.state.lifecycle.found_data import has_found_data
 from manager.state.member_groups import group_of
 from manager.state.node_fit.filters import Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load

@@ -26,9 +26,9 @@ from manager.orchestration.scheduler.movable import (
 from manager.orchestration.scheduler.move_targets import has_failed, only_on
 from manager.orchestration.scheduler.schedule import try_placement
 from manager.orchestration.scheduler.spread import label_readers
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.cut_off_nodes import BrokenPaths
 from manager.state.keyed_changes import put
-from manager.state.lifecycle.found_data import has_found_data
 from manager.state.serving import gets_requests, is_down
 from manager.state.view import View, is_shutting_down
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update

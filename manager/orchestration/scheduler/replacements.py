@@ -28,7 +28,7 @@ from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker, end_of_delay
 from manager.orchestration.tasks.slots import slot_key_of, stopping, unreachable
 from manager.orchestration.tasks.update_rules import starts_first
-from manager.state.lifecycle.waiting_replicas import is_absent
+from manager.state.app_policies.waiting_replicas import is_absent
 from manager.state.node_fit.filters import Demand, demand_of, ready
 from manager.state.node_fit.pipeline import filters_once_ready, refusal
 from manager.state.serving import is_deployed_app

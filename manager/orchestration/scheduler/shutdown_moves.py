@@ -16,7 +16,7 @@ from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.schedule import SchedulingPass
 from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
-from manager.state.lifecycle.found_data import has_found_data
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.sidecars import is_living
 from manager.state.view import View

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
 from manager.orchestration.tasks.slots import why_it_must_leave
+from manager.state.app_policies.found_data import has_found_data
 from manager.state.keyed_changes import insert
-from manager.state.lifecycle.found_data import has_found_data
 from manager.state.node_fit.filters import Demand, Filter, demand_of
 from manager.state.node_fit.nodeinfo import Load
 from manager.state.node_fit.pipeline import refusal, relevant_filters

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.slots.transitions import stop
-from manager.state.lifecycle.restores import running_restore
+from manager.state.app_policies.restores import running_restore
 from manager.state.view import View, adopted_volumes
 from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold

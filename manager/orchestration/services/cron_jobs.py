@@ -29,7 +29,7 @@ from manager.orchestration.tasks.cron_schedules import (
 )
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import awaits_reboot
-from manager.state.lifecycle.restores import has_services_stopped_by_restore
+from manager.state.app_policies.restores import has_services_stopped_by_restore
 from manager.state.pauses import CRON_JOBS
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of

@@ -18,16 +18,16 @@ from manager.orchestration.tasks.readiness import (
     readiness_of,
     update_state,
 )
-from manager.state.keyed_changes import delete, edit
-from manager.state.lifecycle.begun_migrations import (
+from manager.state.app_policies.begun_migrations import (
     finished_migrations,
     migrations_of,
     new_migrations,
     without_volumes,
 )
-from manager.state.lifecycle.restores import is_being_restored
-from manager.state.lifecycle.service_data import has_data, is_data_gone
-from manager.state.lifecycle.waiting_replicas import is_absent
+from manager.state.app_policies.restores import is_being_restored
+from manager.state.app_policies.service_data import has_data, is_data_gone
+from manager.state.app_policies.waiting_replicas import is_absent
+from manager.state.keyed_changes import delete, edit
 from manager.state.serving import is_deployed_app, is_up
 from manager.state.view import View
 from shoal.model.apps.first_starts import FirstStart, FirstStarts, Migration, Migrations

@@ -19,7 +19,7 @@ from manager.orchestration.tasks.global_nodes import (
 )
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, by_slot, is_finished
-from manager.state.lifecycle.unhealthy_tasks import was_stopped_while_unhealthy
+from manager.state.app_policies.unhealthy_tasks import was_stopped_while_unhealthy
 from manager.state.view import View, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.defaults import Mode, mode_of

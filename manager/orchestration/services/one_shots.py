@@ -14,9 +14,9 @@ from manager.orchestration.slots.transitions import remove, stop
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import OutdatedTasks, by_slot, last_task, slot_key_of
 from manager.orchestration.updates.journal_entries import converted
-from manager.state.lifecycle.role_table import Occasion, ruling, was_stopped_by_hand
-from manager.state.lifecycle.roles import is_being_created
-from manager.state.lifecycle.service_data import ran_before_restore
+from manager.state.app_policies.role_table import Occasion, ruling, was_stopped_by_hand
+from manager.state.app_policies.roles import is_being_created
+from manager.state.app_policies.service_data import ran_before_restore
 from manager.state.sidecars import why_owner_is_gone
 from manager.state.slot_marks import stays_ended
 from manager.state.view import View, creation_order

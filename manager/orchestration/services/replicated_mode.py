@@ -16,7 +16,7 @@ from manager.orchestration.slots.transitions import advance, fill, remove
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import SlotKey, by_slot, is_finished
-from manager.state.lifecycle.first_starts import may_be_migrating
+from manager.state.app_policies.first_starts import may_be_migrating
 from manager.state.replicas import effective_replicas, is_asleep
 from manager.state.serving import gets_requests
 from manager.state.sidecars import shares_namespaces

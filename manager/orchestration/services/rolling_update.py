@@ -9,7 +9,7 @@ already started.
 A slot is busy until its new task runs, has ended or has missed the deadline, and then for
 `Delay`; `Parallelism` slots are busy at a time, unless a rollout has marked the update as
 `AT_ONCE` or `SURGE`. Early exits and missed deadlines are failures.
-A slot that waits for an absent node (`manager.state.lifecycle.waiting_replicas`) leaves the
+A slot that waits for an absent node (`manager.state.app_policies.waiting_replicas`) leaves the
 update. The service's own change is written first, so that every slot being updated is recorded;
 an entry whose task was never created is dropped later.
 """
@@ -54,9 +54,9 @@ from manager.orchestration.updates.rollback_target import (
     has_working_tasks,
     is_on_trial,
 )
-from manager.state.lifecycle.begun_migrations import forbids_rollback
-from manager.state.lifecycle.broken_sites import is_broken_site
-from manager.state.lifecycle.first_starts import may_be_migrating
+from manager.state.app_policies.begun_migrations import forbids_rollback
+from manager.state.app_policies.broken_sites import is_broken_site
+from manager.state.app_policies.first_starts import may_be_migrating
 from manager.state.serving import is_deployed_app, is_on_down_node
 from manager.state.slot_marks import kept_predecessor, stands_by
 from manager.state.view import View, is_stopped

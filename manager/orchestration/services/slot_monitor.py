@@ -7,11 +7,11 @@ import msgspec
 
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import SlotKey, awaits_reboot, slot_key_of
-from manager.state.lifecycle.begun_migrations import awaits_slow_owner, has_no_time_limit
-from manager.state.lifecycle.early_exits import lacked_dependency, was_crowded_out
-from manager.state.lifecycle.first_starts import may_start_slowly
-from manager.state.lifecycle.job_runs import has_done_its_work
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.begun_migrations import awaits_slow_owner, has_no_time_limit
+from manager.state.app_policies.early_exits import lacked_dependency, was_crowded_out
+from manager.state.app_policies.first_starts import may_start_slowly
+from manager.state.app_policies.job_runs import has_done_its_work
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.serving import awaits_successor, is_unhealthy
 from manager.state.slot_marks import stays_ended
 from manager.state.start_failures import is_blamed_on_node

@@ -10,8 +10,8 @@ from datetime import datetime
 from manager.orchestration.slots.transitions import keep_for_start, remove, stop
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.slots import by_slot, is_finished
-from manager.state.lifecycle.container_data import is_checked
-from manager.state.lifecycle.kept_files import last_holder, last_with_files
+from manager.state.app_policies.container_data import is_checked
+from manager.state.app_policies.kept_files import last_holder, last_with_files
 from manager.state.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.tasks.slots import unreachable
-from manager.state.lifecycle.roles import SERVER_UPTIME
+from manager.state.app_policies.roles import SERVER_UPTIME
 from manager.state.view import View
 from shoal.model.apps.one_shot import ServiceUptime
 from shoal.model.changes import NOTHING, Decision, Group, Update

@@ -18,8 +18,8 @@ from manager.orchestration.tasks.slots import (
     unreachable,
     why_it_must_leave,
 )
-from manager.state.lifecycle.job_runs import awaited_run
-from manager.state.lifecycle.migration_turns import awaited_migration
+from manager.state.app_policies.job_runs import awaited_run
+from manager.state.app_policies.migration_turns import awaited_migration
 from manager.state.sidecars import is_blocked
 from manager.state.slot_marks import is_prepared_first, kept_predecessor
 from manager.state.stop_times import stop_limit

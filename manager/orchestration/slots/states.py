@@ -20,7 +20,7 @@ from manager.orchestration.tasks.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.tasks.update_rules import starts_first
-from manager.state.lifecycle.job_runs import is_unattended_run
+from manager.state.app_policies.job_runs import is_unattended_run
 from manager.state.serving import awaits_successor
 from manager.state.slot_marks import has_standby, kept_predecessor, stands_by
 from manager.state.view import View, creation_order

@@ -105,10 +105,10 @@ from manager.orchestration.tasks.update_rules import (
     starts_first,
 )
 from manager.orchestration.updates.app_rollbacks import LONGEST_BACKOFF, backoff, is_restoring
-from manager.state.lifecycle.early_exits import was_crowded_out
-from manager.state.lifecycle.limited_attempts import failures_after, pause_after
-from manager.state.lifecycle.migration_turns import keeps_old_release
-from manager.state.lifecycle.restart_policy import (
+from manager.state.app_policies.early_exits import was_crowded_out
+from manager.state.app_policies.limited_attempts import failures_after, pause_after
+from manager.state.app_policies.migration_turns import keeps_old_release
+from manager.state.app_policies.restart_policy import (
     ended_by_itself,
     ended_with_owner,
     may_restart,

@@ -26,7 +26,7 @@ from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import CRASHES
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, by_slot, slot_key_of
 from manager.orchestration.tasks.update_rules import rule_of
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.serving import is_deployed_app
 from manager.state.sidecars import finds_no_node, joined_tasks
 from manager.state.slot_marks import is_prepared_first

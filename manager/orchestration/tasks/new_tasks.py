@@ -7,8 +7,8 @@ import msgspec
 
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import OutdatedTasks, SlotKey, stopping, unreachable
-from manager.state.lifecycle.job_runs import awaited_run
-from manager.state.lifecycle.migration_turns import keeps_old_release, starts_in_turn
+from manager.state.app_policies.job_runs import awaited_run
+from manager.state.app_policies.migration_turns import keeps_old_release, starts_in_turn
 from manager.state.view import View
 from shoal.model.changes import Create
 from shoal.model.defaults import is_job, mounts_in

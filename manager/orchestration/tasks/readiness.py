@@ -17,8 +17,12 @@ from manager.orchestration.tasks.slots import (
     is_finished,
     why_it_must_leave,
 )
-from manager.state.lifecycle.restart_policy import ended_by_itself
-from manager.state.lifecycle.waiting_replicas import NOBODY, WaitingReplicas, waiting_replicas
+from manager.state.app_policies.restart_policy import ended_by_itself
+from manager.state.app_policies.waiting_replicas import (
+    NOBODY,
+    WaitingReplicas,
+    waiting_replicas,
+)
 from manager.state.replicas import effective_replicas
 from manager.state.serving import is_up
 from manager.state.slot_marks import was_given_up

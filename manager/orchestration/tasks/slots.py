@@ -10,7 +10,7 @@ import msgspec
 
 from manager.orchestration.tasks import constraint_waivers
 from manager.orchestration.tasks.sidecar_pairs import why_it_follows_owner
-from manager.state.lifecycle.restart_policy import OWN_ENDS, ended_by_itself, may_restart
+from manager.state.app_policies.restart_policy import OWN_ENDS, ended_by_itself, may_restart
 from manager.state.slot_marks import stays_ended
 from manager.state.view import View, creation_order
 from shoal.model.defaults import endpoint_of

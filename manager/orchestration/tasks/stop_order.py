@@ -10,8 +10,8 @@ from datetime import datetime, timedelta
 
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.slots import unreachable, why_it_must_leave
-from manager.state.lifecycle.dependencies import stop_order
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.dependencies import stop_order
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.serving import gets_requests
 from manager.state.sidecars import is_blocked
 from manager.state.stop_times import stop_time

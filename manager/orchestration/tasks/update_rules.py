@@ -8,10 +8,10 @@ from manager.orchestration.tasks.slots import (
     unreachable,
     why_it_must_leave,
 )
-from manager.state.lifecycle.job_runs import updates_like_job
-from manager.state.lifecycle.kept_files import handover_in_slot, stored_paths
-from manager.state.lifecycle.lone_workers import is_lone_worker, may_be_unused
-from manager.state.lifecycle.roles import seen_ports
+from manager.state.app_policies.job_runs import updates_like_job
+from manager.state.app_policies.kept_files import handover_in_slot, stored_paths
+from manager.state.app_policies.lone_workers import is_lone_worker, may_be_unused
+from manager.state.app_policies.roles import seen_ports
 from manager.state.rollout_order import replaces_stateless
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import View, adopted_volumes, has_claimed_anonymous_volume

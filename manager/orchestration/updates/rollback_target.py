@@ -9,7 +9,7 @@ from manager.orchestration.updates.journal_entries import (
     last_outcome,
     working_spec,
 )
-from manager.state.lifecycle.limited_attempts import gets_one_attempt
+from manager.state.app_policies.limited_attempts import gets_one_attempt
 from manager.state.serving import awaits_successor
 from manager.state.view import View
 from shoal.model.apps.scale import is_same_spec, with_scale_of

@@ -11,7 +11,7 @@ from manager.orchestration.tasks.readiness import (
     update_state,
 )
 from manager.orchestration.tasks.slots import has_same_tasks
-from manager.state.lifecycle.early_exits import counted_exits
+from manager.state.app_policies.early_exits import counted_exits
 from manager.state.replicas import is_asleep
 from manager.state.view import View, is_stopped
 from shoal.model.apps.spec_journal import Outcome

@@ -14,7 +14,7 @@ from shoal.model.errors import InvalidArgument
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_domain_key import compose, load
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
-from tests.unit.manager.apps.lifecycle.test_members import fewest, watch_running
+from tests.unit.manager.apps.policies.test_members import fewest, watch_running
 
 DATA = "volumes: ['@:/data']"
 

@@ -226,7 +226,7 @@ def test_owners_command_starts_a_second_writer_until_a_manager_answers():
 
 def test_check_finds_a_database_that_starts_by_itself(monkeypatch):
     monkeypatch.setattr(
-        "manager.state.lifecycle.local_restarts._may_run_twice", lambda *_: True
+        "manager.state.app_policies.local_restarts._may_run_twice", lambda *_: True
     )
     assert "second writer" in simulate(1, boot_after_a_restore).violations[0]
 
@@ -234,7 +234,7 @@ def test_check_finds_a_database_that_starts_by_itself(monkeypatch):
 @pytest.mark.slow
 def test_random_steps_find_a_database_that_starts_by_itself(monkeypatch):
     monkeypatch.setattr(
-        "manager.state.lifecycle.local_restarts._may_run_twice", lambda *_: True
+        "manager.state.app_policies.local_restarts._may_run_twice", lambda *_: True
     )
     violations = (found for seed in range(30) for found in simulate(seed).violations)
     assert "second writer" in next(violations)

@@ -8,7 +8,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.plan.canary.eligibility import why_not_meant, why_not_suited
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_risks import adopted_paths
-from manager.state.lifecycle.roles import Kind, role
+from manager.state.app_policies.roles import Kind, role
 from manager.state.view import View, is_stopped
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.scale import is_same_spec

@@ -6,7 +6,7 @@ from manager.apps.intents.kinds import ChangeValues, Deploy, Intent, Rollback, U
 from manager.apps.plan.databases import wording
 from manager.apps.plan.databases.findings import Effect, Findings
 from manager.apps.plan.planner import DeployPlan
-from manager.state.lifecycle.restores import is_being_restored, running_restore
+from manager.state.app_policies.restores import is_being_restored, running_restore
 from manager.state.view import View
 from shoal.model.apps.risks import RiskKind, service_risk
 from shoal.model.apps.versions import short_name

@@ -11,8 +11,8 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.plan.databases.recognition import Recognizer
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.operations.operations import Operations
+from manager.state.app_policies.restores import is_being_restored
 from manager.state.keyed_changes import edit
-from manager.state.lifecycle.restores import is_being_restored
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.node_checks.volume_content import Content

@@ -14,8 +14,8 @@ from manager.apps.plan.databases.recognition import Recognizer
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.services.spec_entries import container_of
-from manager.state.lifecycle.dependencies import stored_dependencies
-from manager.state.lifecycle.service_calls import Callees
+from manager.state.app_policies.dependencies import stored_dependencies
+from manager.state.app_policies.service_calls import Callees
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.members.settings import Mention

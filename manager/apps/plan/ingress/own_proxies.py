@@ -13,8 +13,8 @@ from manager.apps.render.target import Target
 from manager.apps.services.service_specs import named
 from manager.apps.services.spec_entries import container_of
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
-from manager.state.lifecycle.dependencies import stored_dependencies
-from manager.state.lifecycle.service_calls import Callees
+from manager.state.app_policies.dependencies import stored_dependencies
+from manager.state.app_policies.service_calls import Callees
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.risks import RiskKind, RiskyChange

@@ -14,8 +14,8 @@ from manager.apps.plan.order.change import AppChange, Circumstances, names_with_
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.journal_entries import entries_of, working_spec
+from manager.state.app_policies.roles import is_reachable
 from manager.state.kept_networks import aliases_of, missing_in, names_on
-from manager.state.lifecycle.roles import is_reachable
 from manager.state.rollout_order import order_of
 from shoal.model.apps.change_order import NamesByNetwork
 from shoal.model.defaults import is_job

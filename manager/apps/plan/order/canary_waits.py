@@ -17,7 +17,7 @@ from manager.apps.plan.order.change import AppChange, Circumstances
 from manager.apps.plan.order.conflicts import published_ports
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.spec_entries import container_of
-from manager.state.lifecycle.roles import Kind, is_named_like_job, is_reachable, role
+from manager.state.app_policies.roles import Kind, is_named_like_job, is_reachable, role
 from shoal.model.apps.one_shot import may_run_once
 from shoal.model.defaults import is_job, job_schedule, restart_rule
 from shoal.model.sidecars import owner_names

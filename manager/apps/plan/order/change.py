@@ -14,10 +14,10 @@ from manager.ingress.handover import covers, possible_specs, targets_of
 from manager.ingress.handover_plan import takers_by_holder
 from manager.orchestration.scheduler.volume_holds import awaits_held_volume
 from manager.orchestration.tasks.slots import OutdatedTasks
+from manager.state.app_policies.dependencies import stored_dependencies
+from manager.state.app_policies.restores import is_held_back
+from manager.state.app_policies.service_calls import Callees
 from manager.state.kept_networks import aliases_of, kept_aliases, merged, names_on
-from manager.state.lifecycle.dependencies import stored_dependencies
-from manager.state.lifecycle.restores import is_held_back
-from manager.state.lifecycle.service_calls import Callees
 from manager.state.replicas import is_asleep
 from manager.state.serving import is_on_down_node
 from manager.state.view import View

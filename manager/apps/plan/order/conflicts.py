@@ -8,13 +8,13 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.updates.rollback_target import earlier_working_spec
-from manager.state.kept_networks import aliases_of
-from manager.state.lifecycle.first_starts import (
+from manager.state.app_policies.first_starts import (
     has_work,
     may_start_slowly,
     migrating_tasks,
     tasks_with_canary,
 )
+from manager.state.kept_networks import aliases_of
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import (

@@ -24,6 +24,7 @@ from manager.apps.services.alarm import Alarm
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import stopping, unreachable
 from manager.orchestration.updates.journal_entries import entries_of, working_spec
+from manager.state.app_policies.roles import is_reachable
 from manager.state.kept_networks import (
     aliases_of,
     has_own_networks,
@@ -32,7 +33,6 @@ from manager.state.kept_networks import (
     missing_in,
     names_on,
 )
-from manager.state.lifecycle.roles import is_reachable
 from manager.state.member_groups import group_of
 from manager.state.rollout_order import running_order
 from manager.state.stop_times import stop_limit

@@ -12,7 +12,7 @@ from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.canary.live_changes import with_dependencies
 from manager.apps.plan.order.change import AppChange
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.state.lifecycle.roles import is_reachable
+from manager.state.app_policies.roles import is_reachable
 from manager.state.sidecars import shares_namespaces
 from shoal.model.defaults import image_content, is_job, job_schedule
 

@@ -25,8 +25,8 @@ from manager.apps.plan.order.stop_first import gets_first_volume
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.state.lifecycle.lone_workers import is_lone_worker
-from manager.state.lifecycle.roles import is_reachable
+from manager.state.app_policies.lone_workers import is_lone_worker
+from manager.state.app_policies.roles import is_reachable
 from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View
 from manager.store.draft import Draft

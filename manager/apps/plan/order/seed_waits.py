@@ -4,14 +4,14 @@ from datetime import datetime
 
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.services.alarm import Alarm
-from manager.state.lifecycle.limited_attempts import (
+from manager.state.app_policies.limited_attempts import (
     gets_one_attempt,
     may_get_one_attempt,
     may_serve,
     port_wait,
     up_since,
 )
-from manager.state.lifecycle.roles import is_reachable
+from manager.state.app_policies.roles import is_reachable
 from manager.state.serving import is_wanted_and_starting
 from manager.state.view import View
 from shoal.model.apps.versions import short_name

@@ -6,9 +6,9 @@ from manager.apps.services.service_specs import can_overlap
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.orchestration.tasks.slots import SlotKey, by_slot, slot_key_of
 from manager.orchestration.tasks.update_rules import starts_first
+from manager.state.app_policies.kept_files import handover, stored_paths
+from manager.state.app_policies.lone_workers import is_lone_worker
 from manager.state.database_servers import server_of
-from manager.state.lifecycle.kept_files import handover, stored_paths
-from manager.state.lifecycle.lone_workers import is_lone_worker
 from manager.state.member_groups import group_of
 from manager.state.rollout_order import is_stateless
 from manager.state.view import View, adopted_volumes

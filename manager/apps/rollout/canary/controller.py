@@ -40,7 +40,7 @@ from manager.orchestration.canary_analysis.verdicts import (
 from manager.orchestration.controller_runner import Jobs
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.updates.canary_ends import in_phase
-from manager.state.lifecycle.begun_migrations import open_migrations
+from manager.state.app_policies.begun_migrations import open_migrations
 from manager.state.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase

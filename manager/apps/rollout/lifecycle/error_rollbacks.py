@@ -20,7 +20,7 @@ from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.rollback_target import fallback_spec
-from manager.state.lifecycle.begun_migrations import forbids_rollback
+from manager.state.app_policies.begun_migrations import forbids_rollback
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import alongside, run_all, run_by_key
 from shoal.common.clock import monotonic

@@ -6,8 +6,8 @@ from manager.apps.plan.steps import Action
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.ingress.handover import route_givers
 from manager.orchestration.tasks.slots import has_same_tasks
-from manager.state.lifecycle.frozen_backends import FrozenBackend, backend_lost_by_update
-from manager.state.lifecycle.restarting_nodes import is_restarting
+from manager.state.app_policies.frozen_backends import FrozenBackend, backend_lost_by_update
+from manager.state.app_policies.restarting_nodes import is_restarting
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import update_rule
 from shoal.model.objects import Service

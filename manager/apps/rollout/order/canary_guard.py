@@ -14,8 +14,8 @@ from manager.apps.plan.canary.live_changes import (
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.service_decider import Peers, ServiceDecider, Situation
 from manager.orchestration.tasks.slots import compare_specs
-from manager.state.lifecycle.first_starts import has_migrating_canary
-from manager.state.lifecycle.roles import is_reachable
+from manager.state.app_policies.first_starts import has_migrating_canary
+from manager.state.app_policies.roles import is_reachable
 from shoal.model.canary.records import CanaryPhase
 from shoal.model.defaults import is_job, is_periodic
 from shoal.model.formats.wording import first_names

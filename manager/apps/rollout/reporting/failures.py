@@ -13,13 +13,13 @@ from manager.apps.rollout.reporting.wording import failure_of
 from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.app_rollbacks import is_restoring
-from manager.state.lifecycle.begun_migrations import forbids_rollback
-from manager.state.lifecycle.failed_jobs import (
+from manager.state.app_policies.begun_migrations import forbids_rollback
+from manager.state.app_policies.failed_jobs import (
     attempts_notice,
     repeat_notice,
     tasks_to_give_up,
 )
-from manager.state.lifecycle.role_table import command_for
+from manager.state.app_policies.role_table import command_for
 from manager.state.serving import count_tasks
 from manager.state.view import View
 from shoal.model.apps.versions import short_name

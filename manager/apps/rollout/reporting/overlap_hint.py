@@ -6,7 +6,7 @@ placed on one node, although their programs may open the same port.
 """
 
 from manager.orchestration.scheduler.app_nodes import live_tasks
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.restart_policy import ended_by_itself
 from manager.state.view import View
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import host_ports, is_global, is_on_host_network, update_rule

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from manager.apps.services.waiting_notices import waiting_warnings
 from manager.apps.verdict.verdict import Failed, ServiceVerdict, Working
 from manager.orchestration.tasks.update_rules import rule_of
-from manager.state.lifecycle.lone_workers import is_lone_worker
+from manager.state.app_policies.lone_workers import is_lone_worker
 from manager.state.slot_marks import is_prepared_first
 from manager.state.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of, short_name

@@ -13,7 +13,7 @@ from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.apps.services.service_risks import stop_risks
 from manager.monitoring.problems.service_state import standing_of
 from manager.operations.services import ServiceUpdate
-from manager.state.lifecycle.dependencies import stored_dependencies
+from manager.state.app_policies.dependencies import stored_dependencies
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.lifecycle import ServiceStop

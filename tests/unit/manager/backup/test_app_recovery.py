@@ -12,7 +12,7 @@ from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
 from manager.operations.credentials import registry_auth_of
-from manager.state.lifecycle.roles import Sign, role
+from manager.state.app_policies.roles import Sign, role
 from manager.state.view import adopted_volumes, is_stopped
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.engine_http.callers import acting_as

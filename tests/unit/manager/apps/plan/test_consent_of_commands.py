@@ -24,12 +24,6 @@ from shoal.model.volumes.written_volumes import AppImageVolumes
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 from tests.unit.manager.apps.found_data import DataOnNodes
-from tests.unit.manager.apps.lifecycle.test_first_starts import (
-    checked,
-    with_data,
-    with_health_checks,
-)
-from tests.unit.manager.apps.lifecycle.test_migrations import begin
 from tests.unit.manager.apps.placed_apps import (
     app,
     hosts,
@@ -39,6 +33,12 @@ from tests.unit.manager.apps.placed_apps import (
     volume,
 )
 from tests.unit.manager.apps.plan.test_consent import STOPS, Owner, owner_of
+from tests.unit.manager.apps.policies.test_first_starts import (
+    checked,
+    with_data,
+    with_health_checks,
+)
+from tests.unit.manager.apps.policies.test_migrations import begin
 from tests.unit.manager.apps.rollout.test_held_rollouts import PREVIEW
 
 KINDS = {**STOPS, "of-a-later-release": True}

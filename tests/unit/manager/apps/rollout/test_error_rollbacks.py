@@ -11,7 +11,7 @@ from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.states import TaskState
 from tests.integration.compose.settings_app import SettingsApp
 from tests.unit.manager.apps.app_cluster import AppCluster, after, simulated
-from tests.unit.manager.apps.lifecycle.test_first_starts import timed
+from tests.unit.manager.apps.policies.test_first_starts import timed
 from tests.unit.manager.apps.rollout.test_server_errors import serve, site
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders, leave, stored
 

@@ -21,7 +21,7 @@ from shoal.model.states import TaskState
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import web, with_canaries
-from tests.unit.manager.apps.lifecycle.test_members import break_members, checked
+from tests.unit.manager.apps.policies.test_members import break_members, checked
 from tests.unit.manager.apps.rollout.test_stored_rollouts import (
     changing_leaders,
     leave,

@@ -12,9 +12,9 @@ from shoal.model.ingress.routes import urls_of
 from tests.integration.compose.settings_app import SettingsApp
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import await_no_certificates, turn_on_ingress
-from tests.unit.manager.apps.lifecycle.test_first_starts import timed
 from tests.unit.manager.apps.networks.test_domains import change as add_domain
 from tests.unit.manager.apps.placed_apps import volume
+from tests.unit.manager.apps.policies.test_first_starts import timed
 from tests.unit.manager.apps.rollout.test_stored_rollouts import changing_leaders, leave, stored
 
 

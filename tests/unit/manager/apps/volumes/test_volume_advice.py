@@ -20,7 +20,6 @@ from shoal.model.states import NodeState
 from tests.builders import make_node, make_spec
 from tests.doubles.seeded_ids import SeededIds
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
-from tests.unit.manager.apps.lifecycle.test_members import KV, checked
 from tests.unit.manager.apps.placed_apps import (
     app,
     bind,
@@ -31,6 +30,7 @@ from tests.unit.manager.apps.placed_apps import (
     volume,
     waiting,
 )
+from tests.unit.manager.apps.policies.test_members import KV, checked
 
 
 def warnings(shop: AppCluster, host: str) -> dict[str, str]:

@@ -7,7 +7,7 @@ from manager.monitoring.problems.causes import cause_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.orchestration.tasks.readiness import trouble_of
 from manager.orchestration.tasks.slots import awaits_reboot
-from manager.state.lifecycle.restart_policy import ended_by_itself
+from manager.state.app_policies.restart_policy import ended_by_itself
 from shoal.model.api.problems import ProblemKind
 from shoal.model.objects import Task
 from shoal.model.states import TaskState

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from manager.dispatcher.assignments.task_rules import TaskRules
 from manager.orchestration.nodes.shutdowns import moves_are_done
 from manager.orchestration.tasks.stop_order import PATIENCE, PATIENCE_AT_SHUTDOWN
-from manager.state.lifecycle.dependencies import stop_order
+from manager.state.app_policies.dependencies import stop_order
 from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.changes import Event

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.state.lifecycle.kept_files import handover_to, stored_paths
+from manager.state.app_policies.kept_files import handover_to, stored_paths
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.objects import ContainerStatus, Task, TaskStatus
 from shoal.model.shoal_labels import IGNORE_PATHS

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.dispatcher.assignments.task_rules import TaskRules
-from manager.state.lifecycle.kept_files import has_files, recreating_count
+from manager.state.app_policies.kept_files import has_files, recreating_count
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.objects import ContainerStatus, Task, TaskStatus

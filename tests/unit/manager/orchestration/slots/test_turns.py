@@ -14,8 +14,8 @@ from manager.orchestration.scheduler.movable import has_other_node
 from manager.orchestration.slots.turns import Turns
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import waiting_of
-from manager.state.lifecycle.app_facts import facts_of_app
-from manager.state.lifecycle.unhealthy_tasks import is_spared
+from manager.state.app_policies.app_facts import facts_of_app
+from manager.state.app_policies.unhealthy_tasks import is_spared
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.changes import Event
 from shoal.model.objects import Service, Task, TaskStatus
