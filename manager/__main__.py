@@ -18,6 +18,7 @@ from aiohttp import web
 from manager.api.app import cluster_api
 from manager.api.gateway.listener import listen_when_wanted
 from manager.backup.storage.directory_watch import watch_backup_directory
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.active_manager import ActiveManager, private_socket
 from manager.daemon.controller_table import STARTUP_ALERTS
 from manager.daemon.wiring import Host
@@ -40,7 +41,6 @@ from manager.nodes.membership.integrity.origin import Origin
 from manager.nodes.membership.integrity.peer_digests import PeerDigests
 from manager.nodes.membership.integrity.repair import Repair
 from manager.nodes.membership.secret_files import ManagerFiles
-from manager.operations.operations import RandomSources
 from manager.orchestration.controller_runner import ControllerRunner
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import KV

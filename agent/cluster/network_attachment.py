@@ -57,7 +57,7 @@ class AttachmentClient:
 
         Raises:
             NotFound, PermissionDenied, FailedPrecondition, InvalidArgument: see
-                `manager.operations.attachments`.
+                `manager.cluster_objects.attachments`.
             Unavailable: no manager is reachable.
         """
         request = dispatcher_pb2.AttachNetworkRequest(

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from manager.access.ownership import image_apps, kept_specs, known_apps
 from manager.agents.node_queries import AskAgent, read_answer
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.keyed_changes import edit
 from manager.state.view import managers_in
@@ -60,7 +60,7 @@ def is_image_id(text: str) -> bool:
 class ImageRights:
     """Checks images for the current caller, who is limited to apps."""
 
-    def __init__(self, operations: Operations, clock: Clock, ask: AskAgent) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, ask: AskAgent) -> None:
         self._operations = operations
         self._view = operations.memory
         self._clock = clock

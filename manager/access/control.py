@@ -13,9 +13,9 @@ from manager.access.settings import Settings, fingerprint
 from manager.access.tokens import Tokens
 from manager.access.users import Users
 from manager.agents.node_queries import AskAgent
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
-from manager.operations.operations import Operations
 from shoal.common.clock import Clock
 from shoal.common.host.ports import is_free, port_owner
 from shoal.model.access.api import (
@@ -80,7 +80,9 @@ class ListenerState:
 class AccessControl:
     """Settings, users and sessions of one manager."""
 
-    def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
+    def __init__(
+        self, operations: ClusterOperations, clock: Clock, ask_agent: AskAgent
+    ) -> None:
         self.operations = operations
         self.clock = clock
         self.settings = Settings(operations, clock)

@@ -7,9 +7,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.access.sessions import Principal, Session, Sessions, used_link
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.domain_ownership import host_owners, routed_services
 from manager.ingress.front_proxies import front_proxies
-from manager.operations.operations import Operations
 from manager.state.keyed_changes import insert, put
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
@@ -26,7 +26,7 @@ _PRUNED_LINKS = 20
 class OwnDomain:
     """Sets and removes the dashboard's domain."""
 
-    def __init__(self, operations: Operations, sessions: Sessions, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, sessions: Sessions, clock: Clock) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._sessions = sessions

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.access.settings import Settings
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
@@ -69,7 +69,7 @@ def used_link() -> Unauthenticated:
 class Sessions:
     """Starts, checks and ends sessions. A code is valid only on the manager that issued it."""
 
-    def __init__(self, operations: Operations, settings: Settings, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, settings: Settings, clock: Clock) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._settings = settings

@@ -8,7 +8,7 @@ from cryptography.hazmat.primitives import hashes
 from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import put
 from manager.state.view import View, manager_contacts, managers_in
 from shoal.common.clock import Clock
@@ -41,7 +41,7 @@ def all_users(view: View) -> list[User]:
 class Settings:
     """Reads and changes `AccessSettings`, which are created on first use."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._sealer = operations.sealer

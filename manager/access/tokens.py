@@ -8,7 +8,7 @@ from msgspec.structs import asdict, replace
 from manager.access.settings import Settings, valid_address
 from manager.access.users import Users, lifetime_of, new_name, user_name, valid_apps
 from manager.ca.authority import ROOT_LIFETIME
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import put
 from manager.state.source_grants import job_apps
 from manager.state.view import managers_in
@@ -30,7 +30,7 @@ class Tokens:
     """The tokens of a cluster. Only a fingerprint of each is stored."""
 
     def __init__(
-        self, operations: Operations, settings: Settings, users: Users, clock: Clock
+        self, operations: ClusterOperations, settings: Settings, users: Users, clock: Clock
     ) -> None:
         self._operations = operations
         self._memory = operations.memory

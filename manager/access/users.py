@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.access.passwords import Passwords
 from manager.access.settings import Settings, all_users, fingerprint
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import put
 from shoal.common.clock import Clock
 from shoal.model.access.api import AddedUser, Role, UserRequest, UserStatus
@@ -72,7 +72,7 @@ def valid_apps(typed: Iterable[str], role: Role) -> tuple[str, ...]:
 class Users:
     """The users of a cluster."""
 
-    def __init__(self, operations: Operations, settings: Settings, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, settings: Settings, clock: Clock) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._settings = settings

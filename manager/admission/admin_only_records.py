@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from manager.access.ownership import owner_of
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.model.apps.admin_only_settings import WithheldSettings
 from shoal.model.apps.settings import AppSettings, VersionSources
@@ -13,7 +13,7 @@ from shoal.model.objects import Secret, Service
 
 
 async def withholding_records(
-    operations: Operations, changes: Sequence[Change], now: datetime
+    operations: ClusterOperations, changes: Sequence[Change], now: datetime
 ) -> list[Change]:
     """Return the writes that begin or end the withholding of settings with these changes."""
     apps, decided = set[str](), set[str]()

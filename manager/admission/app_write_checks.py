@@ -20,9 +20,9 @@ from manager.access.ownership import (
 from manager.admission import app_networks, app_routes
 from manager.admission.app_volumes import VolumeRights
 from manager.admission.host_resources import HostResources
-from manager.operations.credentials import keeps_login, registry_auth_of
-from manager.operations.image_logins import caller_logins
-from manager.operations.plan_context import current_plan
+from manager.cluster_objects.credentials import keeps_login, registry_auth_of
+from manager.cluster_objects.image_logins import caller_logins
+from manager.cluster_objects.plan_context import current_plan
 from manager.state.source_grants import ungranted
 from manager.state.view import View
 from manager.store.draft import Draft

@@ -17,8 +17,8 @@ from manager.admission.bound_files import CONFIG, BoundFiles, Source, sources_of
 from manager.admission.host_resources import HostResources
 from manager.admission.missing_grants import GrantCheck, changed_specs
 from manager.automation.review_apps.rights import check_writes, written_review_app
+from manager.cluster_objects.plan_context import current_plan
 from manager.ingress.route_conflicts import route_conflicts
-from manager.operations.plan_context import current_plan
 from manager.state.sidecars import linked_services, linked_specs, shares_namespaces
 from manager.state.source_grants import (
     as_job,

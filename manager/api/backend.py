@@ -10,12 +10,12 @@ from manager.admission.host_resources import HostResources
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob
 from manager.agents.node_queries import AskAgent
-from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.backups import Backups
+from manager.cluster_objects.operations import ClusterOperations
 from manager.images.hosts import ImageHosts
 from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.dns_lookup import Resolve
 from manager.ingress.traffic.watch import TrafficWatch
-from manager.operations.operations import Operations
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
@@ -34,7 +34,7 @@ LOCAL_READ = "X-Shoal-Read"
 class Backend:
     """Everything that the handlers use. `manager.daemon.wiring` builds it."""
 
-    operations: Operations
+    operations: ClusterOperations
     access: AccessControl
     checks: StoreLimits
     host_resources: HostResources
@@ -61,7 +61,7 @@ class Backend:
             return False
         return True
 
-    async def read_status(self, call: Call) -> Operations:
+    async def read_status(self, call: Call) -> ClusterOperations:
         """Like `read`, but the answer to a write that is stored needs no quorum."""
         try:
             await self.read(call)
@@ -73,7 +73,7 @@ class Backend:
                 raise Unavailable(reason, retry_after=error.retry_after) from error
         return self.operations
 
-    async def read(self, call: Call) -> Operations:
+    async def read(self, call: Call) -> ClusterOperations:
         """Return the cluster operations once state is current, unless the read is local."""
         if call.request.headers.get(LOCAL_READ, "").lower() != "local":
             await self.operations.barrier.wait()

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks, identified, require_consent
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.engine_http.call import Call
 from shoal.model.api.error_body import NeedsConsent, RefusedRisk
 from shoal.model.apps.risks import RiskyChange
@@ -19,26 +19,31 @@ _SHOWN = "shown"
 _CHECK_EFFECTS = "plan"
 
 
-def with_ids(operations: Operations, risks: Iterable[RiskyChange]) -> tuple[RiskyChange, ...]:
+def with_ids(
+    operations: ClusterOperations, risks: Iterable[RiskyChange]
+) -> tuple[RiskyChange, ...]:
     """Return a forecast's risks with the IDs that `require_query_consent` accepts."""
     return identified(operations.sealer, "", risks)
 
 
 def require_query_consent(
-    operations: Operations, call: Call, risks: Iterable[RiskyChange]
+    operations: ClusterOperations, call: Call, risks: Iterable[RiskyChange]
 ) -> None:
     """Raise unless the query accepts each risk that needs consent."""
     with naming_parameters():
         require_consent(operations.memory, with_ids(operations, risks), call.texts("confirmed"))
 
 
-def confirmations(operations: Operations, effects: Iterable[str]) -> tuple[str, ...]:
+def confirmations(operations: ClusterOperations, effects: Iterable[str]) -> tuple[str, ...]:
     """Return the values of `confirmed` with which a write may have only these effects."""
     return _CHECK_EFFECTS, *(risk.id for risk in with_ids(operations, _as_risks(effects)))
 
 
 def require_shown(
-    operations: Operations, call: Call, effects: Iterable[str], in_body: Sequence[str] = ()
+    operations: ClusterOperations,
+    call: Call,
+    effects: Iterable[str],
+    in_body: Sequence[str] = (),
 ) -> None:
     """Raise if the client has shown a plan that lacks one of these effects.
 

@@ -15,7 +15,7 @@ from manager.agents.node_requests import ask_node
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
 from manager.api.query_consent import confirmations, require_shown
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.scheduler.replicated_volumes import exists, replicated
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.volumes.replication import conversion, roles

@@ -10,8 +10,8 @@ from manager.agents.agent_http import agent_client
 from manager.agents.down_nodes import unless_down
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
+from manager.cluster_objects.lookup import find_node
 from manager.images.service_pulls import fetch_for_service
-from manager.operations.lookup import find_node
 from manager.volumes.moves import moving_services, stopped_hold
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.copy_watch import CopyWatch

@@ -14,8 +14,8 @@ from manager.api.engine.containers import ContainerHandlers
 from manager.apps.services.service_risks import migration_risks
 from manager.backup.volume_restore import running_jobs
 from manager.backup.volume_restore.replacement_node import restore_target
-from manager.operations.lookup import find_node
-from manager.operations.volume_reports import await_removal_report
+from manager.cluster_objects.lookup import find_node
+from manager.cluster_objects.volume_reports import await_removal_report
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.services.first_start_records import restoring
 from manager.state.app_operations import check_admitted

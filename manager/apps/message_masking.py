@@ -14,7 +14,7 @@ from manager.apps.history.settings import read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.history.versions import stored_versions
 from manager.apps.services.spec_entries import environment_of
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.common.engine_http.response_masking import masked

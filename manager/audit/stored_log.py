@@ -1,6 +1,6 @@
 """Builds audit records, and reads and trims the logs in the store.
 
-`manager.operations.store_writer` writes the records with the changes that they describe.
+`manager.cluster_objects.store_writer` writes the records with the changes that they describe.
 """
 
 from collections import deque

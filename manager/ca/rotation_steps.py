@@ -4,7 +4,7 @@ First all nodes add the new root to their trusted roots; then all get certificat
 Finally the old root and its key are deleted, both join tokens are replaced, and nodes fetch the
 shorter list of roots. `Cluster.trust` is a fingerprint of the issuer and roots that a node must
 have; a node with a different fingerprint renews its certificate. Pure, except for creating
-tokens. Used by `manager.ca.root_rotation` and `manager.operations.cluster`.
+tokens. Used by `manager.ca.root_rotation` and `manager.cluster_objects.cluster`.
 """
 
 from datetime import datetime, timedelta

@@ -11,9 +11,10 @@ from pathlib import Path
 from manager.agents import agent_http
 from manager.agents.connections import AgentConnections
 from manager.agents.git_jobs import run_git_job
-from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.backups import Backups
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.accept_watch import watch_accepting
 from manager.daemon.controller_table import CONTROLLERS
 from manager.daemon.wiring import Blueprint, Environment, Host, ManagerParts
@@ -33,7 +34,6 @@ from manager.nodes.membership.members_service import MembersService
 from manager.nodes.membership.node_registrar import NodeRegistrar
 from manager.nodes.membership.port_probe import is_host_up, is_listening
 from manager.nodes.mesh.reachability import ask_ingress
-from manager.operations.operations import RandomSources
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory

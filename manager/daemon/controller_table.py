@@ -14,6 +14,7 @@ from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.cluster_restore.returning_managers import ReturningManagers
 from manager.ca.root_rotation import RootRotation
+from manager.cluster_objects.ingress import floating_ip
 from manager.daemon import app_controllers, backup_controllers, ingress_controllers
 from manager.daemon.disk_reserve import keep_disk_reserve
 from manager.daemon.wiring import Host, ManagerParts
@@ -40,7 +41,6 @@ from manager.nodes.mesh import reachability
 from manager.nodes.mesh.expiry import MemberExpiry, affects_expiry
 from manager.nodes.plugins.distribution import PluginDistribution
 from manager.nodes.plugins.plan import affects_plugins
-from manager.operations.ingress import floating_ip
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
 from manager.state.view import View, has_mesh
 from manager.store import maintenance, raft_log

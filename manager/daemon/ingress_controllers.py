@@ -1,11 +1,11 @@
 """Builds the controllers of backends, certificates, DNS records and the floating IP."""
 
+from manager.cluster_objects.ingress.floating_ip import FloatingService
 from manager.daemon.wiring import ManagerParts
 from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
 from manager.ingress.handover_records import end_handovers, has_handovers
 from manager.ingress.listening_ports import ListeningPortsFinder, affects_listening_ports
 from manager.ingress.port_watch import PortWatch, affects_port_watch
-from manager.operations.ingress.floating_ip import FloatingService
 from manager.orchestration.controller_runner import Context, Controller, Reconcile, Scope
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.versions import AppVersion

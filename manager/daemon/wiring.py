@@ -19,8 +19,16 @@ from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob
 from manager.agents.node_queries import AskAgent
 from manager.api.backend import Backend
-from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.backups import Backups
 from manager.ca.authorities import Authorities
+from manager.cluster_objects.attachments import Attachments
+from manager.cluster_objects.credentials import RegistryLogins
+from manager.cluster_objects.image_logins import source_login
+from manager.cluster_objects.operations import ClusterOperations, OperationTools, RandomSources
+from manager.cluster_objects.restart_announcements import RestartAnnouncements
+from manager.cluster_objects.secrets_and_configs import secret_bytes
+from manager.cluster_objects.store_writer import StoreWriter
+from manager.cluster_objects.waking import Waker
 from manager.daemon.leader import Leadership
 from manager.daemon.overload import Steadiness
 from manager.dispatcher.assignment_sender import AssignmentSender
@@ -50,14 +58,6 @@ from manager.nodes.membership.port_probe import Probe, TimedProbe
 from manager.nodes.membership.secret_files import ManagerFiles
 from manager.nodes.membership.upgrade.store_format import require_known_format
 from manager.nodes.mesh.reachability import AskIngress
-from manager.operations.attachments import Attachments
-from manager.operations.credentials import RegistryLogins
-from manager.operations.image_logins import source_login
-from manager.operations.operations import Operations, OperationTools, RandomSources
-from manager.operations.restart_announcements import RestartAnnouncements
-from manager.operations.secrets_and_configs import secret_bytes
-from manager.operations.store_writer import StoreWriter
-from manager.operations.waking import Waker
 from manager.orchestration.control_loop.loop import ControlLoop, Row
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
@@ -190,7 +190,7 @@ class ManagerParts:
             read_traffic=self.traffic.read,
             probe_service=env.probe_service,
         )
-        self.operations = Operations(node, kv, memory, barrier, sealer, tools)
+        self.operations = ClusterOperations(node, kv, memory, barrier, sealer, tools)
         self.access = AccessControl(self.operations, clock, env.ask_agent)
         self.host_resources = HostResources(self.access, env.agents, env.config)
         self.checks: StoreLimits = blueprint.checks(self.access, self.host_resources)

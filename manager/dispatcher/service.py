@@ -14,6 +14,10 @@ from urllib.parse import unquote
 import grpc.aio
 import structlog
 
+from manager.cluster_objects.attachments import AttachmentRequest, Attachments
+from manager.cluster_objects.restart_announcements import RestartAnnouncements
+from manager.cluster_objects.wait_until import wait_until
+from manager.cluster_objects.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.messages import (
@@ -26,10 +30,6 @@ from manager.dispatcher.messages import (
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.shutdown_answers import answer_shutdown
 from manager.dispatcher.status import Report, StatusWriter
-from manager.operations.attachments import AttachmentRequest, Attachments
-from manager.operations.restart_announcements import RestartAnnouncements
-from manager.operations.wait_until import wait_until
-from manager.operations.waking import Waker
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message

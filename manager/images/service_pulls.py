@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 
 from manager.agents.connector import AgentConnector
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.image_logins import source_login
 from manager.images.copies import fetch_image
-from manager.operations.credentials import registry_auth_of
-from manager.operations.image_logins import source_login
 from manager.state.pull_policies import is_never_pulled
 from manager.state.serving import is_deployed_app
 from manager.state.view import View

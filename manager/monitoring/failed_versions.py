@@ -22,8 +22,8 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.releases import History
 from manager.apps.history.versions import running_rollout
 from manager.apps.message_masking import AppValues
+from manager.cluster_objects.operations import ClusterOperations
 from manager.monitoring.task_outputs import TaskOutputs
-from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.state.keyed_changes import put
@@ -47,7 +47,11 @@ class FailedVersions:
     """Runs on the leader."""
 
     def __init__(
-        self, operations: Operations, context: Context, agents: AgentConnector, clock: Clock
+        self,
+        operations: ClusterOperations,
+        context: Context,
+        agents: AgentConnector,
+        clock: Clock,
     ) -> None:
         self._view = operations.memory
         self._sealer = operations.sealer

@@ -14,6 +14,7 @@ from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.apps.history.git_deploys import HIDDEN_REASON, is_of_commit
 from manager.ca.rotation_steps import root_expiry
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
@@ -28,7 +29,6 @@ from manager.monitoring.problems.facts import Facts, OtherManagers
 from manager.monitoring.problems.readers import with_raised_roles
 from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
-from manager.operations.operations import Operations
 from manager.state.serving import is_wanted_and_running
 from manager.state.view import is_lost
 from manager.store.kv import NoSpace
@@ -63,7 +63,7 @@ class ProblemWatch:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         agents: AgentConnector,
         clock: Clock,
         *,

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.orchestration.services.cron_jobs import why_no_schedule
 from manager.orchestration.tasks.cron_schedules import next_run
 from manager.reboots.sequence import in_reboot_order

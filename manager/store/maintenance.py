@@ -2,8 +2,8 @@
 
 History is compacted early when space is short. Members defragment one at a time, the Raft
 leader last. After a NOSPACE alarm, this frees space and clears the alarm. It publishes the
-member's usage to all managers (`Memory.store_usages`), and `manager.operations.store_quota`
-rejects new objects when space is short.
+member's usage to all managers (`Memory.store_usages`), and
+`manager.cluster_objects.store_quota` rejects new objects when space is short.
 """
 
 import asyncio

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.orchestration.scheduler import outdated_copies
 from manager.orchestration.scheduler.anonymous_volumes import replacing
 from manager.orchestration.scheduler.path_pins import leave_step, pinned_node, pins_of

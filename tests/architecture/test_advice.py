@@ -38,7 +38,7 @@ READ_BY_DEPLOYERS = (
     "manager/backup/volume_restore",
     "manager/backup/volumes/restore_targets.py",
     "manager/ingress/certificates/names.py",
-    "manager/operations/service_checks",
+    "manager/cluster_objects/service_checks",
     "manager/volumes/replication/notices.py",
     "shoal/model/volumes",
 )

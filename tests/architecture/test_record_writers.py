@@ -24,7 +24,7 @@ CREATORS = {
     "nodes/membership/cluster_init.py": "writes an empty store's first objects of all kinds",
 }
 OTHER_WAITERS = {
-    "operations/store_writer.py": "the writer of users' changes, whose wait has a time limit",
+    "cluster_objects/store_writer.py": "writes users' changes; its wait has a time limit",
     "orchestration/control_loop/loop.py": "the runner of the deciders",
     "dispatcher/": "writes a node's own keys under its session, and waits for what agents saw",
     "daemon/overload.py": "waits for the revision of a read",

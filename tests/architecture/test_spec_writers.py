@@ -1,8 +1,8 @@
 """Outside the Engine API and the core's deciders, one module writes an app's service specs.
 
 A service gets a spec from its constructor, from `replace`, or from
-`manager.operations.services`. Each function that uses one of these is listed here, with the
-reason why it is no second writer.
+`manager.cluster_objects.services`. Each function that uses one of these is listed here,
+with the reason why it is no second writer.
 """
 
 import ast
@@ -12,7 +12,7 @@ import pytest
 
 MANAGER = Path(__file__).parents[2] / "manager"
 WRITER = "apps/rollout/spec_writer.py"
-CORE = ("api/engine/services.py", "operations/services.py", "orchestration/", "store/")
+CORE = ("api/engine/services.py", "cluster_objects/services.py", "orchestration/", "store/")
 BUILDERS = {"Service", "ServiceUpdate", "changed_service", "new_service", "service_change"}
 STORING = {"Service", "Create", "Update", "put", "starting", "stopping"}
 OTHERS = {
@@ -43,8 +43,8 @@ OTHERS = {
         "apps/commands/runs.py:_store",
         "apps/rollout/canary/gate.py:_beginning",
         "automation/autoscaling/candidates.py:resizing",
-        "operations/ingress/floating_ip.py:reconcile",
-        "operations/ingress/settings.py:turn_on",
+        "cluster_objects/ingress/floating_ip.py:reconcile",
+        "cluster_objects/ingress/settings.py:turn_on",
     ),
     "`SingleChanges.write` refuses the result for an app's service": (
         "apps/commands/single_changes.py:_updated",
@@ -64,9 +64,9 @@ OTHERS = {
         "backup/cluster_restore/node_records.py:end_past_drains",
         "backup/cluster_restore/returning_managers.py:_promote_if_worker",
         "backup/settings/schedule.py:retime",
-        "operations/cluster.py:update",
-        "operations/ingress/floating_ip.py:_label_changes",
-        "operations/nodes.py:update",
+        "cluster_objects/cluster.py:update",
+        "cluster_objects/ingress/floating_ip.py:_label_changes",
+        "cluster_objects/nodes.py:update",
         "nodes/membership/force_new_cluster.py:_with_role",
         "nodes/membership/members_service.py:_change",
     ),

@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[2]
 _FACTORY = "agent/cluster/running_node_factory.py"
 _NODE_HOST = "tests/integration/agent/node_host.py"
 CALLERS = {
-    "manager.operations.operations.Operations": ["manager/daemon/wiring.py"],
+    "manager.cluster_objects.operations.ClusterOperations": ["manager/daemon/wiring.py"],
     "manager.dispatcher.service.Dispatcher": ["manager/daemon/wiring.py"],
     "manager.api.backend.Backend": ["manager/daemon/wiring.py"],
     "manager.daemon.wiring.Environment": [

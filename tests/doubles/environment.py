@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import run_git_job
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.wiring import Environment
 from manager.ingress.certificates.challenge_check import ChallengeCheck, NotAnswered
 from manager.ingress.traffic.agent_stream import follow_agent
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.messages import Message
 from manager.nodes.membership.port_probe import is_host_up, is_listening
-from manager.operations.operations import RandomSources
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

@@ -15,7 +15,7 @@ from manager.agents.connector import AgentConnection
 from manager.backup.storage.repositories import open_repositories
 from manager.backup.storage.repository import Repository
 from manager.backup.volumes.node_jobs import NodeJobs, StagedRestore
-from manager.operations.secrets_and_configs import secret_seal_name
+from manager.cluster_objects.secrets_and_configs import secret_seal_name
 from manager.store.encryption import Sealer
 from shoal.common.aio.concurrent import first_error
 from shoal.common.backup.restic import Snapshot

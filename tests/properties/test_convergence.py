@@ -157,7 +157,7 @@ class Story:
         return found
 
     def _change(self, replicas: int | None = None, image: str = "") -> None:
-        """Change the spec as `manager.operations` would."""
+        """Change the spec as `manager.cluster_objects` would."""
         before = self.service
         spec = before.spec
         if replicas is not None and spec.mode.global_ is None:

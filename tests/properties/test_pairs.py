@@ -141,7 +141,7 @@ class Slot:
         self.world.report(task, TaskState.FAILED)
 
     def ask(self, spec: ServiceSpec, status: UpdateStatus | None = None) -> None:
-        """Write a new spec as `manager.operations` would."""
+        """Write a new spec as `manager.cluster_objects` would."""
         service = self.service
         self.world.put(
             replace(

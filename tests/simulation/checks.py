@@ -7,7 +7,7 @@ container. The checks do not know how deciders decide; they only know what must 
 from collections.abc import Iterable, Mapping
 from ipaddress import IPv4Network, IPv6Network, ip_network
 
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from shoal.model.changes import Event
 from shoal.model.cluster_backups import LastBackup
 from shoal.model.defaults import is_host_port, protocol_of, update_rule

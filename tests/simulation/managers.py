@@ -13,10 +13,10 @@ from ipaddress import IPv4Address
 from msgspec.structs import replace
 
 from manager.api.app import cluster_api
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.wiring import ManagerParts
 from manager.dispatcher.assignment_sender import Write
 from manager.dispatcher.service import Requests
-from manager.operations.operations import RandomSources
 from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer

@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable, Iterable
 
 import msgspec
 
-from manager.operations.lookup import visible_payloads
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.lookup import visible_payloads
+from manager.cluster_objects.services import ServiceUpdate
 from manager.state.view import View
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount

@@ -11,7 +11,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from manager.operations.networks import ingress_network
+from manager.cluster_objects.networks import ingress_network
 from manager.orchestration.control_loop.loop import Row
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.commit import Commit

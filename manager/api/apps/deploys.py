@@ -12,8 +12,8 @@ from manager.api.apps.early_notices import EarlyNotices
 from manager.api.apps.rollout_streams import ask_to_confirm, roll_out
 from manager.api.backend import Backend
 from manager.apps.history.failure_marks import mark_failed, note_failed_deploy
+from manager.cluster_objects.operations import ClusterOperations
 from manager.images.copies import ImageCopies
-from manager.operations.operations import Operations
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
@@ -217,7 +217,7 @@ def _check_request(request: DeployRequest) -> None:
 
 
 @asynccontextmanager
-async def _noting_refusal(operations: Operations, app: str) -> AsyncIterator[None]:
+async def _noting_refusal(operations: ClusterOperations, app: str) -> AsyncIterator[None]:
     """Note a refusal as a failed deploy, before the client learns of it and rolls back."""
     try:
         yield

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from manager.api.backend import Backend
 from manager.automation.git.grants import changing, grants_status
-from manager.operations.image_logins import stored_logins
+from manager.cluster_objects.image_logins import stored_logins
 from manager.state.source_grants import held_grants
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller

@@ -10,8 +10,8 @@ from manager.api.backend import Backend
 from manager.apps.api_views.history import history, shown_failures
 from manager.apps.api_views.job_runs import job_names, job_runs
 from manager.apps.history.versions import missing_app, stored_versions
-from manager.operations.lookup import find_service
-from manager.operations.operations import Operations
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_policies.dependencies import stored_dependencies
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
@@ -94,7 +94,7 @@ def _as_seen(entry: HistoryEntry) -> HistoryEntry:
     return replace(entry, images_from=replace(entry.images_from, app=HIDDEN))
 
 
-def _mask(operations: Operations, app: str) -> Callable[[str], str]:
+def _mask(operations: ClusterOperations, app: str) -> Callable[[str], str]:
     from manager.apps.message_masking import AppValues  # not needed by an idle manager
 
     return AppValues(operations.memory, operations.sealer, [app]).masked

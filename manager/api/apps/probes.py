@@ -3,7 +3,7 @@
 from aiohttp import web
 
 from manager.api.backend import Backend
-from manager.operations.lookup import find_service
+from manager.cluster_objects.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes

@@ -13,9 +13,9 @@ from manager.api.replicated_volumes import remove_replicated
 from manager.apps.commands.removal import AppRemover, removal_wait
 from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.automation.review_apps.claims import ending
-from manager.operations.lookup import find_node
-from manager.operations.volume_reports import await_removal_report
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.lookup import find_node
+from manager.cluster_objects.volume_reports import await_removal_report
+from manager.cluster_objects.wait_until import wait_until
 from manager.state.view import is_lost, is_review_app
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call

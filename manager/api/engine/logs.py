@@ -16,7 +16,7 @@ from aiohttp import web
 
 from manager.agents.agent_http import agent_client, node_title
 from manager.api.backend import Backend
-from manager.operations.lookup import find_service, find_task
+from manager.cluster_objects.lookup import find_service, find_task
 from shoal.common.engine_http import frames
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target

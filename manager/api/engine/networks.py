@@ -10,8 +10,8 @@ from manager.api.engine.wire.networks import (
     services_json,
 )
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.operations.lookup import find_network, visible_networks
-from manager.operations.networks import in_use, route_warnings
+from manager.cluster_objects.lookup import find_network, visible_networks
+from manager.cluster_objects.networks import in_use, route_warnings
 from manager.state.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call

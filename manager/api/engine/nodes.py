@@ -1,4 +1,4 @@
-"""`/nodes`: HTTP handlers over `manager.operations.nodes`."""
+"""`/nodes`: HTTP handlers over `manager.cluster_objects.nodes`."""
 
 from collections.abc import Iterable, Mapping
 
@@ -12,10 +12,10 @@ from manager.api.engine.services import version_of
 from manager.api.engine.wire.envelope import Json
 from manager.api.engine.wire.nodes import node_json
 from manager.apps.services.drain_risks import drain_risks
-from manager.operations.cluster import TLSInfo, node_tls
-from manager.operations.list_filters import NODE_FILTERS, list_nodes
-from manager.operations.lookup import find_node
-from manager.operations.networks import route_conflicts_of
+from manager.cluster_objects.cluster import TLSInfo, node_tls
+from manager.cluster_objects.list_filters import NODE_FILTERS, list_nodes
+from manager.cluster_objects.lookup import find_node
+from manager.cluster_objects.networks import route_conflicts_of
 from manager.state.app_policies.restarting_nodes import is_overdue, restarting_nodes
 from manager.state.view import View, contact_address_of, mesh_of
 from shoal.common.aio.late_imports import import_in_thread

@@ -1,4 +1,4 @@
-"""`/secrets` and `/configs`: HTTP handlers over `manager.operations.secrets_and_configs`."""
+"""`/secrets` and `/configs`: handlers over `manager.cluster_objects.secrets_and_configs`."""
 
 from collections.abc import Collection, Iterable
 
@@ -11,13 +11,13 @@ from manager.api.engine.json_cache import JSONCache
 from manager.api.engine.services import version_of
 from manager.api.engine.wire.envelope import Json
 from manager.api.engine.wire.secrets_and_configs import config_json, secret_json
-from manager.operations.list_filters import (
+from manager.cluster_objects.list_filters import (
     CONFIG_FILTERS,
     SECRET_FILTERS,
     list_configs,
     list_secrets,
 )
-from manager.operations.lookup import find_config, find_secret
+from manager.cluster_objects.lookup import find_config, find_secret
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited

@@ -1,4 +1,4 @@
-"""`/services`: HTTP handlers over `manager.operations.services`."""
+"""`/services`: HTTP handlers over `manager.cluster_objects.services`."""
 
 from collections.abc import Sequence
 
@@ -14,11 +14,11 @@ from manager.apps.services.password_risks import password_risks
 from manager.apps.services.service_risks import service_risks
 from manager.apps.volumes import dockerenv_survey
 from manager.apps.volumes.volume_options import changed_volumes
-from manager.operations.list_filters import SERVICE_FILTERS, list_services
-from manager.operations.lookup import find_service
-from manager.operations.service_checks.autoscaled_services import shown_replicas
-from manager.operations.service_checks.spec_defaults import as_swarm_reads
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.list_filters import SERVICE_FILTERS, list_services
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.service_checks.autoscaled_services import shown_replicas
+from manager.cluster_objects.service_checks.spec_defaults import as_swarm_reads
+from manager.cluster_objects.services import ServiceUpdate
 from manager.state.app_policies.dockerenv import default_of
 from manager.state.serving import TaskCounts, count_tasks
 from manager.volumes.replication.notices import replication_notices

@@ -13,8 +13,8 @@ from manager.api.backend import Backend
 from manager.api.engine.services import version_of
 from manager.api.engine.wire.swarm import cluster_json, info_json, swarm_json, warnings
 from manager.backup.cluster.status import overdue
-from manager.operations.cluster import RotateFlags, cluster_tls
-from manager.operations.networks import route_conflicts_of
+from manager.cluster_objects.cluster import RotateFlags, cluster_tls
+from manager.cluster_objects.networks import route_conflicts_of
 from manager.state.view import View, contact_address_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

@@ -8,8 +8,8 @@ from manager.api.backend import Backend
 from manager.api.engine.json_cache import JSONCache
 from manager.api.engine.wire.envelope import Json
 from manager.api.engine.wire.tasks import TakenPorts, taken_ports, task_json
-from manager.operations.list_filters import TASK_FILTERS, list_tasks
-from manager.operations.lookup import find_task
+from manager.cluster_objects.list_filters import TASK_FILTERS, list_tasks
+from manager.cluster_objects.lookup import find_task
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

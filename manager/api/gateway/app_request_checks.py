@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from manager.access.app_images import is_image_id
 from manager.access.control import AccessControl
 from manager.access.visible_objects import VisibleObjects
-from manager.operations import lookup
+from manager.cluster_objects import lookup
 from manager.state.view import View
 from shoal.common.engine_http import versions
 from shoal.common.engine_http.callers import caller_apps

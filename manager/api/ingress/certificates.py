@@ -1,4 +1,4 @@
-"""Certificates and CA of the ingress: HTTP handlers over `manager.operations.ingress`."""
+"""Certificates and CA of the ingress: HTTP handlers over `manager.cluster_objects.ingress`."""
 
 from aiohttp import web
 

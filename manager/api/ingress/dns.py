@@ -4,9 +4,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
+from manager.cluster_objects.ingress.dns_zones import DnsZones
 from manager.ingress.dns.settings import parse_access
 from manager.ingress.dns.status import dns_status
-from manager.operations.ingress.dns_zones import DnsZones
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.dns import NamesRequest, PauseRequest, RemovalRequest, ZoneRequest

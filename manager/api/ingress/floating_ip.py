@@ -3,8 +3,8 @@
 from aiohttp import web
 
 from manager.api.backend import Backend
+from manager.cluster_objects.ingress.floating_ip import FloatingIPSwitch
 from manager.ingress.floating_ip.reports import current_status
-from manager.operations.ingress.floating_ip import FloatingIPSwitch
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api.routes import shoal_routes

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from manager.access.app_views import visible_ingress
 from manager.api.backend import Backend
+from manager.cluster_objects.ingress.settings import traefik_login
 from manager.ingress.floating_ip.reports import await_release
 from manager.ingress.status import ingress_status
-from manager.operations.ingress.settings import traefik_login
 from manager.state.view import floating_ip_of
 from shoal.common.deploy_checks.dns_advice import advice_for_new_domain
 from shoal.common.engine_http.call import Call

@@ -25,9 +25,9 @@ from manager.api.live.node_removal import (
 from manager.api.query_consent import confirmations, require_query_consent, with_ids
 from manager.apps.plan.container_data import node_data_risks
 from manager.apps.services.drain_risks import drain_risks
+from manager.cluster_objects.lookup import find_node
+from manager.cluster_objects.volume_reports import await_removal_report
 from manager.images.service_pulls import task_login
-from manager.operations.lookup import find_node
-from manager.operations.volume_reports import await_removal_report
 from manager.store.tables import tables_of
 from manager.volumes.replication.status import without_quorum
 from shoal.common.engine_http.call import Call

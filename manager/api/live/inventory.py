@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.volumes.external_volumes import named_volumes
-from manager.operations.lookup import visible_networks
+from manager.cluster_objects.lookup import visible_networks
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import is_being_deleted
 from manager.orchestration.scheduler.volume_claims import report_of

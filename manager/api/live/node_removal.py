@@ -11,7 +11,7 @@ from manager.api.live.node_inventory import read_inventory
 from manager.api.live.removal_risks import removal_risks
 from manager.api.query_consent import require_query_consent, with_ids
 from manager.apps.plan.container_data import node_data_risks
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.state.view import View
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call

@@ -22,7 +22,7 @@ from manager.api.observability.selection import (
     selected_owners,
     selected_services,
 )
-from manager.operations.lookup import find_task
+from manager.cluster_objects.lookup import find_task
 from manager.state.view import View
 from shoal.common.aio.concurrent import alongside, first_error
 from shoal.common.engine_http.call import Call

@@ -5,8 +5,8 @@ from collections import Counter
 from collections.abc import Iterator
 
 from manager.api.backend import Backend
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.certificates.inventory import Inventory
-from manager.operations.operations import Operations
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
 from manager.state.app_policies.restarting_nodes import counts_as_ready
@@ -52,7 +52,7 @@ async def manager_samples(backend: Backend) -> list[Sample]:
     return [*samples, *_node_samples(view), *volume_samples(view), *_certificate_samples(view)]
 
 
-async def _is_current(operations: Operations) -> bool:
+async def _is_current(operations: ClusterOperations) -> bool:
     try:
         await operations.barrier.wait()
     except Unavailable:
@@ -60,7 +60,7 @@ async def _is_current(operations: Operations) -> bool:
     return True
 
 
-async def _store_samples(operations: Operations) -> list[Sample]:
+async def _store_samples(operations: ClusterOperations) -> list[Sample]:
     try:
         async with asyncio.timeout(_USAGE_SECONDS):
             usage = await operations.store_usage()

@@ -2,7 +2,7 @@
 
 from manager.access.app_views import app_starts
 from manager.access.ownership import owner_of, services_of
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.state.view import View
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps

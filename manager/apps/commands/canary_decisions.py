@@ -9,7 +9,7 @@ from manager.apps.api_views.canaries import canaries_of, request_counts
 from manager.apps.history.history_store import read_history
 from manager.apps.history.rollback_choice import rollback_advice
 from manager.apps.history.versions import missing_app
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.updates.canary_ends import in_phase
 from manager.orchestration.updates.rolled_back_images import new_images, rejecting
 from shoal.common.engine_http.callers import caller_is_limited
@@ -32,7 +32,7 @@ class CanaryDecider:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         now: datetime,
         app: str,
         version: int,

@@ -10,7 +10,7 @@ from manager.apps.commands.restart_scope import RestartScope
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.rollout.lifecycle.ownership import BEAT_SECONDS, Ownership
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.controller_runner import Context
 from manager.state.app_operations import operation_of, record_of
 from manager.state.keyed_changes import put
@@ -35,7 +35,7 @@ SILENT_SECONDS = 4 * BEAT_SECONDS
 class Continuation:
     """Starts a job for each order whose `beats` have not risen for `SILENT_SECONDS`."""
 
-    def __init__(self, operations: Operations, clock: Clock, context: Context) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, context: Context) -> None:
         self._operations = operations
         self._view = operations.memory
         self._clock = clock

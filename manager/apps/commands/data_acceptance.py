@@ -3,7 +3,7 @@
 from collections.abc import Collection
 
 from manager.apps.intents.selection import named_services
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.services.first_start_records import accepting
 from manager.state.app_policies.begun_migrations import interruptions
 from shoal.model.apps.names import service_key
@@ -12,7 +12,7 @@ from shoal.model.errors import FailedPrecondition
 
 
 async def accept_data(
-    operations: Operations, app: str, names: Collection[str]
+    operations: ClusterOperations, app: str, names: Collection[str]
 ) -> tuple[str, ...]:
     """Accept the data of these services, or of all. Return those that had a warning."""
     await operations.barrier.wait()

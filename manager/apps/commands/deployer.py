@@ -34,7 +34,7 @@ from manager.apps.plan.steps import Action
 from manager.apps.rollout.following import Follower
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.volume_rows import VolumeRows
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.mixed_versions import require_managers_of
 from manager.state.view import View
 from shoal.common.clock import Clock
@@ -58,7 +58,9 @@ _REQUEST_ID_LENGTH = 64
 class Deployer:
     """Turns a request into an intent, and that into a plan and a stored rollout."""
 
-    def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
+    def __init__(
+        self, operations: ClusterOperations, clock: Clock, ask_agent: AskAgent
+    ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

@@ -12,7 +12,7 @@ from manager.apps.history.source_history import app_files
 from manager.apps.history.versions import current_specs
 from manager.apps.intents.domains import new_domains, parse_domains, record_changes, web_service
 from manager.apps.intents.kinds import ChangeDomains
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.common.compose.without_folder import KeptReader
@@ -35,7 +35,7 @@ class DomainEdit(NamedTuple):
 
 
 async def domain_change(
-    operations: Operations, clock: Clock, app: str, request: DomainChange
+    operations: ClusterOperations, clock: Clock, app: str, request: DomainChange
 ) -> DomainEdit:
     """Check the request, and choose the service and the port of added domains."""
     routes = parse_domains(request.add)

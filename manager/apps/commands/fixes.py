@@ -31,9 +31,9 @@ from manager.apps.rollout.lifecycle.start_writer import StartWriter
 from manager.apps.rollout.reporting.progress import POLL_SECONDS
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.apps.services.service_specs import resolved
-from manager.operations.credentials import registry_auth_of
-from manager.operations.lookup import find_service
-from manager.operations.operations import Operations
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.store.tables import tables_of
 from shoal.common.aio.stalls import awake_time
@@ -68,7 +68,7 @@ class Fixes:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         deployer: Deployer,
         services: Sequence[Service],

@@ -13,8 +13,8 @@ from manager.apps.desired_state.followed_tags import followed_tags
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.update import UpdateChoice
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
-from manager.operations.image_logins import login_of
-from manager.operations.operations import Operations
+from manager.cluster_objects.image_logins import login_of
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_operations import check_admitted, update_kind
 from manager.state.keyed_changes import edit
 from manager.state.view import View
@@ -41,7 +41,7 @@ class FailedLookups(InvalidArgument):
 
 
 async def update_intent(
-    operations: Operations,
+    operations: ClusterOperations,
     ask_agent: AskAgent,
     app: str,
     request: UpdateRequest,
@@ -81,7 +81,7 @@ class _MovedTags:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         view: View,
         ask_agent: AskAgent,
         request: UpdateRequest,
@@ -156,7 +156,7 @@ def _failure(
     return error
 
 
-def unchanged_summary(operations: Operations, intent: UpdateImages) -> str:
+def unchanged_summary(operations: ClusterOperations, intent: UpdateImages) -> str:
     """Describe an update without services. Only what was looked up is called up to date."""
     app = intent.app.name
     specs = [service.spec for service in operations.memory.services_of_app(app)]
@@ -167,7 +167,7 @@ def unchanged_summary(operations: Operations, intent: UpdateImages) -> str:
     return f"No changes: {app} is up to date{part}"
 
 
-async def finish_unchanged(operations: Operations, intent: UpdateImages) -> Verdict:
+async def finish_unchanged(operations: ClusterOperations, intent: UpdateImages) -> Verdict:
     """End an update without services. It has no version that would end a schedule's problem."""
     await operations.writer.write(lambda: (_ending_refusals(operations.memory, intent), None))
     return Verdict(

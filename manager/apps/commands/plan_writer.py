@@ -28,8 +28,8 @@ from manager.apps.render.target import Target
 from manager.apps.rollout.new_backends import adding_backends
 from manager.apps.rollout.recording import moving_routes, new_rollout, recording
 from manager.apps.rollout.spec_writer import scaling
-from manager.operations.operations import Operations
-from manager.operations.store_writer import ATTEMPTS
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.store_writer import ATTEMPTS
 from manager.orchestration.services.first_start_records import entering
 from manager.state.app_operations import check_admitted
 from manager.state.data_locks import check_unlocked
@@ -62,7 +62,7 @@ async def unheard(notice: ChangeWarning) -> None:
 class PlanWriter:
     """Plans again whenever the app has changed between the plan and its write."""
 
-    def __init__(self, operations: Operations, clock: Clock, pipeline: Pipeline) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, pipeline: Pipeline) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

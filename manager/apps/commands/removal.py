@@ -27,10 +27,10 @@ from manager.apps.volumes.volume_removal import (
     VolumeNodes,
     keeping_anonymous_volumes,
 )
-from manager.operations.lookup import visible_networks, visible_payloads
-from manager.operations.networks import users_of
-from manager.operations.operations import Operations
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.lookup import visible_networks, visible_payloads
+from manager.cluster_objects.networks import users_of
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.tasks.slots import stopping, unreachable
 from manager.state.app_operations import check_admitted
 from manager.state.keyed_changes import delete
@@ -72,7 +72,7 @@ class AppRemover:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         app: str,
         nodes: VolumeNodes | None = None,

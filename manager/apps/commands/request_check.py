@@ -11,7 +11,7 @@ from manager.apps.history.failure_marks import mark_failed
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.reporting.check_events import send_check
 from manager.apps.rollout.reporting.progress import Send
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.clock import Clock
 from shoal.common.deploy_checks.verification import verify
 from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, Verdict
@@ -20,7 +20,7 @@ from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, Verdict
 class RequestCheck(LocalCluster):
     """Checks an app that no rollout has changed."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock) -> None:
         super().__init__(operations)
         self._clock = clock
 

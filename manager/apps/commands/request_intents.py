@@ -33,8 +33,8 @@ from manager.apps.volumes.changed_options import with_changed_options
 from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
 from manager.apps.volumes.volume_options import changed_volumes
-from manager.operations.image_logins import caller_logins
-from manager.operations.operations import Operations
+from manager.cluster_objects.image_logins import caller_logins
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.database_servers import may_be_postgres
 from manager.state.view import View
 from shoal.common.aio.stalls import awake_time
@@ -57,7 +57,7 @@ _REPORT_SECONDS = 4
 class RequestIntents:
     """Reads the store and asks nodes and registries. It writes nothing."""
 
-    def __init__(self, operations: Operations, ask_agent: AskAgent) -> None:
+    def __init__(self, operations: ClusterOperations, ask_agent: AskAgent) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._ask_agent = ask_agent

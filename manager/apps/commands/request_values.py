@@ -13,7 +13,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.service_source import DeployedProject, ServiceSource
 from manager.apps.history.settings import read_settings
 from manager.apps.history.source_history import SourceHistory
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.api.apps.deploys import DeployRequest
@@ -27,7 +27,7 @@ _NAMED = 10
 
 
 async def with_stored_values(
-    operations: Operations, app: str, request: DeployRequest
+    operations: ClusterOperations, app: str, request: DeployRequest
 ) -> DeployRequest:
     """Return the request with withheld values, and with stored ones as plain text."""
     if request.origin is not None or (request.written and is_pasted(request.written)):

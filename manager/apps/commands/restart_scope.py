@@ -11,8 +11,8 @@ from manager.apps.history.service_source import ServiceSource
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.services.spec_entries import container_of
-from manager.operations.operations import Operations
-from manager.operations.store_writer import needs_admin
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_policies.role_table import Occasion, command_for, ruling
 from manager.state.replicas import is_asleep
@@ -43,7 +43,7 @@ class _FromFiles(Struct, frozen=True):
 
 
 async def restart_scope(
-    operations: Operations, app: str, names: Collection[str]
+    operations: ClusterOperations, app: str, names: Collection[str]
 ) -> RestartScope:
     view = operations.memory
     sources = SourceHistory(view, operations.sealer, read_history(view, app))
@@ -96,7 +96,7 @@ def _dependents(
             yield services[name]
 
 
-def _why_left(operations: Operations, service: Service) -> str:
+def _why_left(operations: ClusterOperations, service: Service) -> str:
     view, spec = operations.memory, service.spec
     if is_stopped(view, service):
         return f"it is stopped. To start it, run {command_for('app start', spec)}"

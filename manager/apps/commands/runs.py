@@ -14,10 +14,10 @@ from manager.apps.commands.copy_spec import copy_spec, node_of_replica
 from manager.apps.commands.run_spec import check_data_is_free, run_spec, runs_own_program
 from manager.apps.intents.selection import named_services
 from manager.apps.verdict.verdict import ERROR_WAIT, NO_ROOM_WAIT
-from manager.operations.credentials import registry_auth_of, seal_registry_auth
-from manager.operations.operations import Operations
-from manager.operations.services import new_service
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.credentials import registry_auth_of, seal_registry_auth
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.services import new_service
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.tasks.readiness import trouble_of
 from manager.state.caller_rights import account_of
 from manager.state.keyed_changes import insert
@@ -55,7 +55,7 @@ _Derive = Callable[[Service, str], tuple[ServiceSpec, bool]]
 class Runs:
     """The one-off tasks of one app."""
 
-    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, app: str) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
@@ -191,7 +191,7 @@ class Runs:
 class _Watch:
     """Describes a run's task, and gives up on one that cannot start."""
 
-    def __init__(self, operations: Operations, service: Service) -> None:
+    def __init__(self, operations: ClusterOperations, service: Service) -> None:
         self._memory = operations.memory
         self._service = service
         self._unblocked_at = awake_time()

@@ -23,7 +23,7 @@ from manager.apps.rollout.working_urls import working_now
 from manager.apps.verdict.policy import SCALE
 from manager.apps.verdict.verdict import Waiting, Working
 from manager.apps.verdict.watcher import Watcher
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.serving import count_tasks
 from manager.state.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event
@@ -43,7 +43,7 @@ _UID = "scale"
 """It is not in the app's record."""
 
 
-async def urls_before(operations: Operations, intent: Scale) -> OwedUrls:
+async def urls_before(operations: ClusterOperations, intent: Scale) -> OwedUrls:
     """Return the URLs that a scale upwards must not break, or that one to 0 makes owed."""
     view, app = operations.memory, intent.app.name
     is_at_stake = any(
@@ -60,7 +60,7 @@ class ScaleWatch:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         plan: DeployPlan,
         timeout: timedelta,

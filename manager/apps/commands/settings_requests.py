@@ -15,7 +15,7 @@ from manager.apps.files.admin_only_stand_ins import withheld_from_caller, withhe
 from manager.apps.history.settings import VARIABLE, Entry, SettingKey, present, read_settings
 from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.intents.settings import SettingsChanges, imported_variables
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.store.draft import Draft
 from manager.store.tables import tables_of
 from shoal.common.clock import Clock
@@ -77,7 +77,7 @@ class SettingsRequests:
     """
 
     def __init__(
-        self, operations: Operations, clock: Clock, app: str, *, is_new: bool = False
+        self, operations: ClusterOperations, clock: Clock, app: str, *, is_new: bool = False
     ) -> None:
         check_app_name(app.removesuffix(SCOPE_SUFFIX))
         self._operations = operations

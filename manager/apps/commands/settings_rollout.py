@@ -14,7 +14,7 @@ from manager.apps.intents.transitions import storing_settings
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.working_urls import urls_still_broken
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
@@ -33,7 +33,7 @@ class SettingsRollout:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         deployer: Deployer,
         intent: ChangeSettings,
         options: SettingsChange,

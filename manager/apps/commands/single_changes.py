@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from manager.apps.services.service_specs import with_force_update, without_platforms
 from manager.apps.services.spec_entries import container_of, with_container
-from manager.operations.credentials import seal_registry_auth
-from manager.operations.lookup import find_service
-from manager.operations.operations import Operations
-from manager.operations.services import ServiceUpdate, changed_service
+from manager.cluster_objects.credentials import seal_registry_auth
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.orchestration.tasks.readiness import IN_PROGRESS, update_state
 from manager.state.view import View
@@ -45,7 +45,7 @@ def owning_app(view: View, service: Service) -> str:
 class SingleChanges:
     """Service changes; each method returns the updated service or raises an error."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock) -> None:
         self._operations = operations
         self._clock = clock
 

@@ -35,8 +35,8 @@ from manager.apps.rollout.states import Rollout, first_states
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.verdict.policy import DEPLOY, FOLLOW, START, Policy
 from manager.apps.verdict.watcher import Watcher
-from manager.operations.operations import Operations
-from manager.operations.store_writer import needs_admin
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from manager.state.app_operations import check_admitted
@@ -73,7 +73,7 @@ class Start:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         app: str,
         names: Collection[str],

@@ -13,8 +13,8 @@ from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, t
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.verdict.waits import QUIET, wait_for_stop
-from manager.operations.operations import Operations
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.services.cron_jobs import run_start
 from manager.orchestration.tasks.slots import unreachable
 from manager.state.app_operations import check_admitted
@@ -47,7 +47,7 @@ class Stop:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         app: str,
         names: Collection[str],

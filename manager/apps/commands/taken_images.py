@@ -16,7 +16,7 @@ from manager.apps.history.history_store import existing_history
 from manager.apps.history.version_notes import builds_of, note_of
 from manager.apps.intents.kinds import TakenImages
 from manager.apps.render.platform_notices import platform_refusal
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.updates.rolled_back_images import rolled_back_images, tag_of
 from manager.state.mixed_versions import require_managers_of
 from manager.state.view import View, is_review_app
@@ -46,7 +46,7 @@ _STATES = {
 
 
 def build_notes(
-    operations: Operations, app: AppSpec, request: DeployRequest
+    operations: ClusterOperations, app: AppSpec, request: DeployRequest
 ) -> dict[str, BuildNote]:
     """Return what the request says about its builds. `app` has its images pinned."""
     digests = {short_name(s.spec): _digest_of(s.spec) for s in app.services.values()}
@@ -67,7 +67,7 @@ def build_notes(
 
 
 def taken_images(
-    operations: Operations, app: AppSpec, request: DeployRequest
+    operations: ClusterOperations, app: AppSpec, request: DeployRequest
 ) -> TakenImages | None:
     """Return the images for the services of `app`; None if the request asks for none."""
     if request.images_from is None:
@@ -102,7 +102,9 @@ def taken_images(
     return TakenImages(source=source, digests=digests, builds=builds, untrusted=untrusted)
 
 
-def _privileged_images(operations: Operations, specs: Collection[ServiceSpec]) -> set[str]:
+def _privileged_images(
+    operations: ClusterOperations, specs: Collection[ServiceSpec]
+) -> set[str]:
     """Return the tags to resolve as usual, because the other app's deployers choose digests.
 
     New sidecars are not in the store yet, so all count if the app has a privileged service.

@@ -20,9 +20,9 @@ from manager.apps.history.version_notes import noting
 from manager.apps.history.versions import next_version, stored_versions
 from manager.apps.rollout.scaling import client_update
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
-from manager.operations.lookup import find_service
-from manager.operations.operations import Operations
-from manager.operations.services import ServiceUpdate, Storing
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.services import ServiceUpdate, Storing
 from manager.orchestration.updates.journal_entries import entries_of, journaled, last_version
 from manager.state.view import View
 from manager.store.draft import Draft
@@ -64,7 +64,7 @@ def is_from_stack_file(spec: ServiceSpec) -> bool:
 class VersionRecorder:
     """Carries out the requests, each with its records, and groups them into app versions."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

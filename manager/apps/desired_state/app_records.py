@@ -18,7 +18,7 @@ from manager.apps.history.edits_outside_files import (
 )
 from manager.apps.history.history_store import history_changes
 from manager.apps.history.releases import History
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.updates import journal_entries
 from manager.state import keyed_changes
 from manager.store.draft import Draft
@@ -39,7 +39,9 @@ _log = structlog.get_logger(__name__)
 _MAX_HIDING = 200
 
 
-def history_to_store(view: Tables, operations: Operations, app: str, now: datetime) -> History:
+def history_to_store(
+    view: Tables, operations: ClusterOperations, app: str, now: datetime
+) -> History:
     """Return the history with the newest specs judged; the leader may not have done that."""
     draft = Draft(view)
     for key in map(journal_key, view.services_of_app(app)):
@@ -51,7 +53,7 @@ def history_to_store(view: Tables, operations: Operations, app: str, now: dateti
 class AppRecords:
     """Stores one app's origin and manual edits."""
 
-    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, app: str) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

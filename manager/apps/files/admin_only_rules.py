@@ -12,8 +12,8 @@ from manager.apps.history.service_source import ServiceSource
 from manager.apps.history.settings import Settings, current_secrets, present, read_settings
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.services.spec_entries import entry_for, environment_of, secret_ids
-from manager.operations.operations import Operations
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.state.keyed_changes import put
 from manager.state.view import View
@@ -98,7 +98,11 @@ class Withholding:
     """One app's withheld settings. `privileged` are services that only their nodes reveal."""
 
     def __init__(
-        self, operations: Operations, view: Tables, app: str, privileged: Collection[str] = ()
+        self,
+        operations: ClusterOperations,
+        view: Tables,
+        app: str,
+        privileged: Collection[str] = (),
     ) -> None:
         self._operations = operations
         self._view = view

@@ -16,7 +16,7 @@ from manager.apps.files.uses import UseFinder
 from manager.apps.history.history_store import read_history
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.services.spec_entries import secret_ids
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.source_grants import held_grants
 from manager.store.tables import Tables
 from shoal.common.compose.without_folder import definitions
@@ -112,7 +112,7 @@ def check_no_stand_ins(request: DeployRequest) -> None:
 
 
 async def withheld_variables(
-    operations: Operations, view: Tables, app: str, changes: Sequence[Change] = ()
+    operations: ClusterOperations, view: Tables, app: str, changes: Sequence[Change] = ()
 ) -> Withheld:
     """Return what deployers may not read, after these changes of the app's settings."""
     if not (changes or view.keyed(AppSettings, app)):
@@ -132,7 +132,7 @@ async def withheld_variables(
 
 
 async def _without_granted(
-    operations: Operations, view: Tables, app: str, withheld: Withheld
+    operations: ClusterOperations, view: Tables, app: str, withheld: Withheld
 ) -> Withheld:
     """A push controls the services with its grants, so it gets the values that they have."""
     names, closed, finder = withheld.names, {}, UseFinder()
@@ -146,7 +146,7 @@ async def _without_granted(
     return Withheld(names, closed)
 
 
-async def withheld_from_caller(operations: Operations, app: str) -> Withheld:
+async def withheld_from_caller(operations: ClusterOperations, app: str) -> Withheld:
     if not caller_is_limited():
         return Withheld()
     return await withheld_variables(operations, operations.memory, app)

@@ -9,7 +9,7 @@ from typing import Any
 
 from manager.apps.compose.triggers import as_trigger
 from manager.apps.files.edits import Converted, as_deployed
-from manager.operations.service_checks.service_networks import without_bridge
+from manager.cluster_objects.service_checks.service_networks import without_bridge
 from manager.state.view import View
 from shoal.model.autoscaling.settings import MANUAL_LABEL, SCALE_LABEL
 from shoal.model.compose.compose_text import compose_document

@@ -26,7 +26,7 @@ from manager.apps.services.service_specs import (
 )
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.bind_volumes import bind_volumes
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from manager.state.view import View
 from shoal.model.apps.files.project_binds import bind_path
 from shoal.model.apps.names import service_key

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from manager.apps.history.adoption import adopted_history
 from manager.apps.history.history_store import history_changes, read_history
 from manager.apps.history.outcomes import marking_silent
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.version_ledger import FAILED
@@ -14,7 +14,7 @@ from shoal.model.changes import Group
 from shoal.model.errors import NotFound
 
 
-async def note_failed_deploy(operations: Operations, app: str) -> None:
+async def note_failed_deploy(operations: ClusterOperations, app: str) -> None:
     """Record a deploy that failed before it created a version.
 
     Without that record, a rollback after the failure would undo the previous deploy.
@@ -29,7 +29,9 @@ async def note_failed_deploy(operations: Operations, app: str) -> None:
     await uninterrupted(operations.writer.write(decide))
 
 
-async def mark_failed(operations: Operations, clock: Clock, app: str, number: str) -> None:
+async def mark_failed(
+    operations: ClusterOperations, clock: Clock, app: str, number: str
+) -> None:
     """Mark a running app version as failed, so that later rollbacks avoid it."""
     view = operations.memory
 

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from manager.operations.lookup import visible_payloads
+from manager.cluster_objects.lookup import visible_payloads
 from manager.state.keyed_changes import edit
 from manager.state.view import View
 from manager.store.encryption import Sealer

@@ -13,9 +13,9 @@ from manager.apps.services.spec_entries import port_number
 from manager.apps.volumes.bind_mounts import seeds_of
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.apps.volumes.shared_seeds import without_deleted_seeds
+from manager.cluster_objects.lookup import visible_networks
 from manager.ingress.port_conflicts import is_web_port, ports_text
 from manager.ingress.traefik_service import proxy_service
-from manager.operations.lookup import visible_networks
 from manager.state.view import View
 from shoal.model.api.apps.deploys import DataRollbackRequest, RollbackRequest
 from shoal.model.apps.domains import own_routes

@@ -16,8 +16,8 @@ from manager.apps.history.settings import (
 )
 from manager.apps.history.versions import current_specs, followed_version
 from manager.apps.services.shared_objects import payload_changes
-from manager.operations.operations import Operations
-from manager.operations.secrets_and_configs import new_secret
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.secrets_and_configs import new_secret
 from manager.state.view import View
 from shoal.common.compose.dotenv import dotenv_templates, parse_dotenv
 from shoal.model.access.audit import Caller
@@ -86,7 +86,9 @@ def imported_variables(
 class SettingsChanges:
     """Computes one caller's changes of an app's settings, for any state of the cluster."""
 
-    def __init__(self, operations: Operations, app: str, caller: Caller, now: datetime) -> None:
+    def __init__(
+        self, operations: ClusterOperations, app: str, caller: Caller, now: datetime
+    ) -> None:
         self._sealer = operations.sealer
         self._ids = operations.ids
         self._app = app

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.compose.app_spec import AppSpec, references_of
-from manager.operations.lookup import visible_networks
+from manager.cluster_objects.lookup import visible_networks
 from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all

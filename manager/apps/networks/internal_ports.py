@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.networks.spec_ports import ports_in, with_ports
 from manager.apps.services.service_specs import named
-from manager.operations.lookup import visible_networks
+from manager.cluster_objects.lookup import visible_networks
 from manager.state.view import View
 from shoal.model.spec.service import ServiceSpec
 

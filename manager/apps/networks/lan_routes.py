@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.networks.spec_ports import ports_in, with_ports
 from manager.apps.services.service_specs import named
-from manager.operations.lookup import visible_networks
+from manager.cluster_objects.lookup import visible_networks
 from manager.state.view import View
 from shoal.model.services.endpoint_options import DEFAULT_ROUTE, option_of, options_on
 from shoal.model.spec.network import NetworkSpec

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 
-from manager.operations.lookup import visible_networks
+from manager.cluster_objects.lookup import visible_networks
 from manager.state.kept_networks import aliases_of
 from manager.state.view import View
 from shoal.model.apps.records import AppOrigin, ProjectOrigin

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from manager.apps.render.target import Target
 from manager.apps.services.service_specs import has_open_replicas
-from manager.operations.lookup import visible_networks
-from manager.operations.service_checks.fixed_addresses import (
+from manager.cluster_objects.lookup import visible_networks
+from manager.cluster_objects.service_checks.fixed_addresses import (
     check_address_free,
     networks_with_options,
 )

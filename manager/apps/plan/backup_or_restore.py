@@ -9,7 +9,7 @@ from manager.apps.plan.backup_wait import labelled_wait, slow_backup_notices
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.render.target import Target
-from manager.operations.store_writer import WriteChecks
+from manager.cluster_objects.store_writer import WriteChecks
 from manager.state.view import View, adopted_volumes, is_review_app
 from shoal.model.apps.backup_or_restore import (
     NO_BACKUP_FLAG,

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.state.app_policies import kept_files
 from manager.state.view import View
 from manager.store.memory import Memory

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.operations.lookup import visible_networks
+from manager.cluster_objects.lookup import visible_networks
 from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.keyed_changes import edit

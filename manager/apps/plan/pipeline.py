@@ -81,11 +81,11 @@ from manager.apps.render.pull_policies import pull_policy_changes
 from manager.apps.render.target import Target
 from manager.apps.services.password_risks import database_accounts
 from manager.apps.volumes.host_path_query import survey_paths
-from manager.operations.credentials import registry_auth_of
-from manager.operations.image_logins import caller_logins
-from manager.operations.operations import Operations
-from manager.operations.plan_context import PlanContext, planning
-from manager.operations.store_writer import needs_admin
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.image_logins import caller_logins
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.plan_context import PlanContext, planning
+from manager.cluster_objects.store_writer import needs_admin
 from manager.orchestration.tasks.missing_sidecars import missing_sidecars
 from manager.state.member_groups import specs_after
 from manager.state.source_grants import granted_paths
@@ -170,7 +170,9 @@ async def _with_inspected_risks(
 class Pipeline:
     """Plans intents as the current caller."""
 
-    def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
+    def __init__(
+        self, operations: ClusterOperations, clock: Clock, ask_agent: AskAgent
+    ) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

@@ -48,8 +48,8 @@ from manager.apps.services.shared_objects import (
 from manager.apps.services.spec_entries import with_payload_ids
 from manager.apps.volumes.bind_volumes import record_changes
 from manager.apps.volumes.converted_binds import ConvertedBinds
-from manager.operations.secrets_and_configs import new_config, new_secret
-from manager.operations.services import ServiceUpdate, changed_service, new_service
+from manager.cluster_objects.secrets_and_configs import new_config, new_secret
+from manager.cluster_objects.services import ServiceUpdate, changed_service, new_service
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.orchestration.tasks.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.tasks.slots import has_same_tasks

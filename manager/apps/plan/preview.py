@@ -12,8 +12,8 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.services.password_risks import password_risks
 from manager.apps.services.service_risks import service_risks
 from manager.apps.services.service_specs import named, resolved
+from manager.cluster_objects.services import ServiceUpdate, changed_service
 from manager.ingress.traefik_service import proxy_service
-from manager.operations.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules
 from manager.state.view import View
 from manager.store.tables import Tables

@@ -11,8 +11,8 @@ from manager.apps.history.source_history import Sources
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
-from manager.operations.operations import Operations
-from manager.operations.plan_context import PlanContext, planning
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.plan_context import PlanContext, planning
 from manager.state.sidecars import linked_specs
 from manager.state.source_grants import as_job, held_grants
 from manager.store.draft import Draft
@@ -30,7 +30,7 @@ from shoal.model.spec.service import ServiceSpec
 
 
 async def check_privileges(
-    view: Tables, operations: Operations, target: Target, plan: DeployPlan
+    view: Tables, operations: ClusterOperations, target: Target, plan: DeployPlan
 ) -> None:
     """Refuse to give a privileged service what a deployer has set, whoever deploys it."""
     untrusted = {**_untrusted_images(target), **target.untrusted}
@@ -68,7 +68,11 @@ def _untrusted_images(target: Target) -> dict[str, str]:
 
 
 async def check_granted(
-    view: Tables, operations: Operations, state: AppState, target: Target, plan: DeployPlan
+    view: Tables,
+    operations: ClusterOperations,
+    state: AppState,
+    target: Target,
+    plan: DeployPlan,
 ) -> None:
     """Check what an admin would look at before a deploy, since none sees a push."""
     if held_grants(view, current_caller()) is None:
@@ -82,7 +86,7 @@ async def check_granted(
 
 
 def _check_external(
-    operations: Operations, state: AppState, target: Target, granted: list[ServiceSpec]
+    operations: ClusterOperations, state: AppState, target: Target, granted: list[ServiceSpec]
 ) -> None:
     """Swarm's secrets and configs have no author, so only a privileged service vouches."""
     app, checks = target.app, operations.checks
@@ -127,7 +131,7 @@ def _check_builds(state: AppState, target: Target, granted: list[ServiceSpec]) -
 
 
 async def check_prepared(
-    operations: Operations, target: Target, plan: DeployPlan, context: PlanContext
+    operations: ClusterOperations, target: Target, plan: DeployPlan, context: PlanContext
 ) -> None:
     """Check what a deployer has prepared with that deployer's rights, whoever applies it."""
     caller = current_caller()
@@ -162,7 +166,7 @@ def _name_of(change: Change) -> str:
 
 
 async def sources_of_deployer(
-    view: Tables, operations: Operations, sources: Sources
+    view: Tables, operations: ClusterOperations, sources: Sources
 ) -> Sources:
     """Mark a deployer's files, and keep them from privileged services.
 

@@ -19,7 +19,7 @@ from manager.apps.intents.kinds import Deploy, Edit, Fix
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.render.target import Target
 from manager.apps.services.shared_objects import Payloads
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.source_grants import held_grants
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
@@ -41,7 +41,11 @@ def with_stand_ins(state: AppState, withheld: Withheld) -> AppState:
 
 
 async def check_withheld(
-    operations: Operations, view: View, state: AppState, target: Target, withheld: Withheld
+    operations: ClusterOperations,
+    view: View,
+    state: AppState,
+    target: Target,
+    withheld: Withheld,
 ) -> list[tuple[ServiceSpec, str]]:
     """Refuse the uses that no admin has asked for. Return the others, as service and name."""
     revealed = []

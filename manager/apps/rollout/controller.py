@@ -3,7 +3,7 @@
 from functools import partial
 
 from manager.agents.node_queries import AskAgent
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.controller_runner import Context
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
@@ -14,7 +14,7 @@ class Rollouts:
     """Starts a job for each running rollout."""
 
     def __init__(
-        self, operations: Operations, clock: Clock, ask_agent: AskAgent, context: Context
+        self, operations: ClusterOperations, clock: Clock, ask_agent: AskAgent, context: Context
     ) -> None:
         self._operations = operations
         self._clock = clock

@@ -23,7 +23,7 @@ from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.shell import Shell
 from manager.apps.rollout.stored_steps import load, with_states
 from manager.apps.rollout.working_urls import WorkingUrls
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.view import View
 from shoal.common.aio.concurrent import alongside, first_error
 from shoal.common.aio.waiting import wait_for_event
@@ -49,7 +49,7 @@ class Driver:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         ask_agent: AskAgent,
         rollout: AppRollout,

@@ -13,7 +13,7 @@ from manager.apps.rollout.canary.task_output import last_lines
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.reporting.wording import failure_of
 from manager.apps.verdict.verdict import NOT_READY, Failed, ServiceVerdict, slow_task_of
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_policies.first_starts import started_service
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
@@ -57,7 +57,7 @@ def not_ready(overdue: Sequence[ServiceFailure]) -> str:
 class SlowOutput:
     """Shows the output of one request's slow tasks."""
 
-    def __init__(self, operations: Operations, ask_agent: AskAgent) -> None:
+    def __init__(self, operations: ClusterOperations, ask_agent: AskAgent) -> None:
         self._operations = operations
         self._view = operations.memory
         self._ask_agent = ask_agent

@@ -50,7 +50,7 @@ from manager.apps.volumes.image_volumes import (
     unannounced_volumes,
 )
 from manager.apps.volumes.volume_rows import VolumeRows
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.data_locks import work_of
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.stalls import awake_time
@@ -97,7 +97,7 @@ class Follower:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         ask_agent: AskAgent,
         app: str,
         version: int,

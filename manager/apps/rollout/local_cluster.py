@@ -1,8 +1,8 @@
 """In-process implementation of the cluster interface of `shoal.common.deploy_checks`."""
 
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.status import ingress_status
-from manager.operations.lookup import find_service
-from manager.operations.operations import Operations
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.api.apps.probes import Probe
@@ -15,7 +15,7 @@ from shoal.model.spec.service import ServiceSpec
 class LocalCluster:
     """Cluster access for deploy checks, limited to the current caller's role."""
 
-    def __init__(self, operations: Operations) -> None:
+    def __init__(self, operations: ClusterOperations) -> None:
         self._operations = operations
         self._view = operations.memory
 

@@ -16,7 +16,7 @@ from manager.apps.plan.steps import ServiceStep, refreshed
 from manager.apps.rollout.reporting.failure_records import recording_failure
 from manager.apps.rollout.service_stops import deploy_fills_slots, starting_again
 from manager.apps.rollout.spec_writer import SpecWriter
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.updates.journal_entries import journaled
 from manager.state.app_operations import operation_of
 from manager.state.app_policies.role_table import left_to_admin
@@ -42,7 +42,7 @@ class RecordWriter(SpecWriter):
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         rollout: AppRollout,
         is_in_charge: Callable[[], bool],

@@ -13,12 +13,12 @@ from manager.apps.rollout.lifecycle.owed_urls import inheriting
 from manager.apps.rollout.logins import INGRESS, Logins, open_logins, seal_logins
 from manager.apps.rollout.service_stops import deploy_fills_slots
 from manager.apps.services.service_specs import has_open_replicas
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.store_writer import needs_admin
 from manager.ingress.handover import app_routes, orphans_of
 from manager.ingress.handover_records import handing_over
 from manager.ingress.traefik_service import proxy_service
-from manager.operations.credentials import registry_auth_of
-from manager.operations.operations import Operations
-from manager.operations.store_writer import needs_admin
 from manager.state.app_operations import admitting_rollout, owed_stops
 from manager.state.caller_rights import account_of, lost_rights
 from manager.state.data_locks import awaited_work, broken_swap
@@ -38,7 +38,11 @@ _KEPT_REQUESTS = 10
 
 
 def new_rollout(
-    operations: Operations, target: Target, plan: DeployPlan, caller: Caller, now: datetime
+    operations: ClusterOperations,
+    target: Target,
+    plan: DeployPlan,
+    caller: Caller,
+    now: datetime,
 ) -> AppRollout:
     """Return the rollout of a plan."""
     view, app, sealer = operations.memory, plan.version.app, operations.sealer
@@ -115,7 +119,7 @@ def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
 
 
 def recording(
-    operations: Operations,
+    operations: ClusterOperations,
     wanted: AppRollout,
     plan: DeployPlan,
     kind: OperationKind,
@@ -150,7 +154,7 @@ def _beginning(
 
 
 def moving_routes(
-    operations: Operations, target: Target, plan: DeployPlan
+    operations: ClusterOperations, target: Target, plan: DeployPlan
 ) -> tuple[Change, ...]:
     """Return the change that records which routes a plan moves between the app's services."""
     view, app = operations.memory, plan.version.app
@@ -197,7 +201,7 @@ def _awaiting(view: View, rollout: AppRollout, work: DataWork | None) -> tuple[C
     return (put(view, replace(work, rollout=rollout.uid, created_at=rollout.created_at)),)
 
 
-def _includes(operations: Operations, stored: AppRollout, wanted: AppRollout) -> bool:
+def _includes(operations: ClusterOperations, stored: AppRollout, wanted: AppRollout) -> bool:
     """Whether the stored rollout can still succeed, and does all that the wanted one would."""
 
     def logins(rollout: AppRollout) -> Mapping[str, str]:

@@ -18,8 +18,8 @@ from manager.apps.rollout.reporting.results import (
     unanswered_summary,
 )
 from manager.apps.services.alarm import Alarm
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.status import ingress_status
-from manager.operations.operations import Operations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.cut_off_nodes import BrokenPaths
 from manager.state.serving import gets_requests, is_down
@@ -97,7 +97,11 @@ class ResponseCheck(LocalCluster):
     """
 
     def __init__(
-        self, operations: Operations, clock: Clock, rollout: AppRollout, timers: RolloutTimers
+        self,
+        operations: ClusterOperations,
+        clock: Clock,
+        rollout: AppRollout,
+        timers: RolloutTimers,
     ) -> None:
         super().__init__(operations)
         self._clock = clock
@@ -311,7 +315,7 @@ class ResponseCheck(LocalCluster):
 
 
 async def silent_services(
-    operations: Operations,
+    operations: ClusterOperations,
     services: Sequence[Service],
     working_urls: Iterable[str] = (),
     served_urls: Iterable[str] = (),

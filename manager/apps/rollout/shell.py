@@ -10,7 +10,7 @@ from manager.apps.rollout.service_stops import giving_up
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.apps.rollout.states import Effect, Rollout, States, Write
 from manager.apps.rollout.step import step
-from manager.operations.waking import waking
+from manager.cluster_objects.waking import waking
 from manager.state.view import View
 from shoal.common.clock import Clock
 from shoal.model.errors import ClusterError, Conflict, Unavailable

@@ -19,11 +19,11 @@ from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updat
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.services.service_specs import with_force_update
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
+from manager.cluster_objects.credentials import registry_auth_of, seal_registry_auth
+from manager.cluster_objects.image_logins import kept_login
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.services import ServiceUpdate, changed_service, new_service
 from manager.ingress.handover_records import regaining_routes
-from manager.operations.credentials import registry_auth_of, seal_registry_auth
-from manager.operations.image_logins import kept_login
-from manager.operations.operations import Operations
-from manager.operations.services import ServiceUpdate, changed_service, new_service
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.tasks.readiness import update_state
 from manager.orchestration.updates.journal_entries import (
@@ -62,7 +62,7 @@ class SpecWriter:
     """Writes an app's services. With `starts`, writing a stopped service starts it."""
 
     def __init__(
-        self, operations: Operations, clock: Clock, app: str, *, starts: bool = True
+        self, operations: ClusterOperations, clock: Clock, app: str, *, starts: bool = True
     ) -> None:
         self._operations = operations
         self._memory = operations.memory

@@ -14,7 +14,7 @@ from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.pace.at_once import replaced_at_once
 from manager.apps.rollout.states import Rollout, States
 from manager.apps.verdict.blame import blaming
-from manager.operations.credentials import seal_registry_auth
+from manager.cluster_objects.credentials import seal_registry_auth
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.change_order import RolloutOrder, StepOrder

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.expected_urls import expected_of, left_owing, working_urls
 from manager.apps.rollout.states import Rollout, States
+from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.handover import kept_labels
-from manager.operations.operations import Operations
 from manager.state.serving import gets_requests
 from manager.state.view import View, adopted_volumes
 from shoal.common.aio.concurrent import run_all
@@ -35,7 +35,7 @@ _HEAD_START_SECONDS = 1.0
 class WorkingUrls:
     """Probes beside the rollout's first steps, and puts the result into its timers."""
 
-    def __init__(self, operations: Operations, rollout: AppRollout) -> None:
+    def __init__(self, operations: ClusterOperations, rollout: AppRollout) -> None:
         self._operations = operations
         view = operations.memory
         self._rollout = rollout
@@ -141,7 +141,7 @@ def _restores_deployed_version(view: View, rollout: AppRollout) -> bool:
     return old is not None and old.state is VersionState.DEPLOYED
 
 
-async def working_now(operations: Operations, app: str) -> OwedUrls:
+async def working_now(operations: ClusterOperations, app: str) -> OwedUrls:
     """Return the app's URLs that answer at once. This is for a command without a rollout."""
     probes = await _quick_probes(operations, app)
     working = working_urls(probes)
@@ -149,7 +149,7 @@ async def working_now(operations: Operations, app: str) -> OwedUrls:
     return OwedUrls(working=tuple(sorted(working)), served=tuple(sorted(served)))
 
 
-async def urls_still_broken(operations: Operations, app: str) -> list[str]:
+async def urls_still_broken(operations: ClusterOperations, app: str) -> list[str]:
     """Return the URLs that a rollout has broken, and that answer with errors now."""
     view = operations.memory
     rollout = view.keyed(AppRollout, app)
@@ -160,7 +160,7 @@ async def urls_still_broken(operations: Operations, app: str) -> list[str]:
     return sorted({probe.address for own in rounds for probe in new_errors(own, expected)})
 
 
-async def _quick_probes(operations: Operations, app: str) -> list[Probe]:
+async def _quick_probes(operations: ClusterOperations, app: str) -> list[Probe]:
     """Return the probes of the services that answer within the head start."""
     probes: list[Probe] = []
 
@@ -173,7 +173,7 @@ async def _quick_probes(operations: Operations, app: str) -> list[Probe]:
     return probes
 
 
-async def _probe(operations: Operations, service: Service) -> list[Probe]:
+async def _probe(operations: ClusterOperations, service: Service) -> list[Probe]:
     urls = urls_of(service.spec)
     return [probe for probe in await operations.probe_service(service) if probe.address in urls]
 

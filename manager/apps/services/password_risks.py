@@ -8,7 +8,7 @@ from typing import NamedTuple
 from manager.apps.services.new_data import new_data, unused_data
 from manager.apps.services.service_risks import adopted_paths
 from manager.apps.services.spec_entries import container_of
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.risks import RiskKind, RiskyChange

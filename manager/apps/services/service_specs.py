@@ -5,9 +5,9 @@ from shlex import join, quote
 
 from msgspec.structs import replace
 
-from manager.operations.lookup import visible_networks, visible_payloads
-from manager.operations.service_checks.service_networks import resolve_networks
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.lookup import visible_networks, visible_payloads
+from manager.cluster_objects.service_checks.service_networks import resolve_networks
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import compare_specs
 from manager.state.app_policies.lone_workers import DEFAULT_ROLLBACK, may_be_lone_worker

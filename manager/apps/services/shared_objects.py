@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from manager.operations.lookup import visible_networks
-from manager.operations.networks import canonical_network, check_subnets, in_use, users_of
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.lookup import visible_networks
+from manager.cluster_objects.networks import canonical_network, check_subnets, in_use, users_of
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal.model.apps.spec_differences import differing_fields

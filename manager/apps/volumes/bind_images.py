@@ -7,7 +7,7 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.history.versions import current_specs, stored_versions
 from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.source_grants import held_grants, made_digests
 from manager.state.view import managers_in
@@ -32,7 +32,7 @@ _OK = 200
 class ReusableImages:
     """Finds reusable images among the app's services and last version, cached per request."""
 
-    def __init__(self, operations: Operations, app: str, ask: AskAgent) -> None:
+    def __init__(self, operations: ClusterOperations, app: str, ask: AskAgent) -> None:
         self._operations = operations
         self._view = view = operations.memory
         self._queries = NodeQueries(ask, _SECONDS)

@@ -41,7 +41,7 @@ from manager.apps.volumes.folder_sources import (
 from manager.apps.volumes.left_edits import EarlierDeploys, left_edit_risk
 from manager.apps.volumes.seed_states import VolumeState, volume_states
 from manager.apps.volumes.writable_bind_advice import WritableBindAdvice
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.mixed_versions import runs_before
 from manager.state.source_grants import ungranted
 from shoal.common.aio.pacing import paced
@@ -63,7 +63,7 @@ class ProjectBinds:
     """Converts a deploy request's project, turning its relative bind mounts into mounts."""
 
     def __init__(
-        self, operations: Operations, ask: AskAgent, app: str, request: DeployRequest
+        self, operations: ClusterOperations, ask: AskAgent, app: str, request: DeployRequest
     ) -> None:
         self._view = view = operations.memory
         self._ask = ask

@@ -1,7 +1,7 @@
 """The leader's controller that puts idle services to sleep.
 
 Idle time is kept in memory, so it begins again under a new leader. Requests wake a service
-through `manager.operations.waking`.
+through `manager.cluster_objects.waking`.
 """
 
 from datetime import datetime, timedelta
@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.container_data import has_data_now
 from manager.automation.autoscaling.idleness import Quiet, obstacle_to_waking, quiet_after
+from manager.cluster_objects.waking import waking
 from manager.ingress.traffic.watch import TrafficWatch
-from manager.operations.waking import waking
 from manager.state.replicas import closing, is_asleep, is_closed, may_sleep, rescaling
 from manager.store.commit import Commit
 from manager.store.memory import Memory

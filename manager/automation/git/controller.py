@@ -20,7 +20,7 @@ from manager.automation.git.jobs import result_of
 from manager.automation.git.logs import Log, sealed_log, stored_lines
 from manager.automation.git.polling import Poller
 from manager.automation.git.waiting_risks import storing_ids
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.controller_runner import Context
 from manager.state.keyed_changes import put
 from manager.state.pauses import why_paused
@@ -62,7 +62,7 @@ class Sources:
     """Lives for one term. The handlers on the leader read the polls and the logs from it."""
 
     def __init__(
-        self, operations: Operations, clock: Clock, context: Context, run_job: RunGitJob
+        self, operations: ClusterOperations, clock: Clock, context: Context, run_job: RunGitJob
     ) -> None:
         self._operations = operations
         self._memory, self._sealer = operations.memory, operations.sealer

@@ -10,8 +10,8 @@ from manager.access.ownership import services_of
 from manager.automation.git.branches import queued
 from manager.automation.git.grant_effects import effect_of
 from manager.automation.git.status import existing_source
-from manager.operations.image_logins import stored_logins
-from manager.operations.operations import Operations
+from manager.cluster_objects.image_logins import stored_logins
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import delete, put
 from manager.state.source_grants import grants_of, mark_of
 from manager.state.view import View
@@ -54,7 +54,7 @@ def grants_status(view: View, app: str) -> GrantsStatus:
 
 
 def changing(
-    operations: Operations, app: str, request: GrantsChange, now: datetime
+    operations: ClusterOperations, app: str, request: GrantsChange, now: datetime
 ) -> tuple[Group, Notices]:
     """Decide an admin's request. No lapsed grant returns with a new one."""
     view, sealer = operations.memory, operations.sealer
@@ -169,7 +169,7 @@ def _with_grants(view: View, app: str, record: GitGrants, grants: Iterable[Grant
     )
 
 
-def _new_attempt(operations: Operations, app: str) -> Iterator[Change]:
+def _new_attempt(operations: ClusterOperations, app: str) -> Iterator[Change]:
     """A running job lacks the new scope, and its commit may be from an earlier URL."""
     branch = operations.memory.keyed(GitBranch, app)
     if branch is not None and branch.state == BranchState.DEPLOYING and not branch.begun:

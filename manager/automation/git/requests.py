@@ -41,7 +41,7 @@ from manager.automation.git.urls import Location, parse_url, url_hint
 from manager.automation.git.waiting_risks import waiting_risks
 from manager.automation.review_apps.claims import configure, settings_of
 from manager.automation.review_apps.values import ReviewValues
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import put
 from manager.state.pauses import GIT_SOURCES, why_paused
 from manager.state.view import reviews_of
@@ -90,7 +90,7 @@ class _Found(NamedTuple):
 class SourceRequests:
     """Writes what admins ask for. The leader's controller does the rest."""
 
-    def __init__(self, operations: Operations, clock: Clock, run_job: RunGitJob) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, run_job: RunGitJob) -> None:
         self._operations = operations
         self._memory, self._sealer = operations.memory, operations.sealer
         self._clock = clock

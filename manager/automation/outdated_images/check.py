@@ -10,8 +10,8 @@ from manager.agents.node_queries import AskAgent
 from manager.agents.tag_lookups import TagQueries
 from manager.apps.desired_state.followed_tags import Fixed, followed_tags
 from manager.automation.outdated_images.lookups import Lookup, look_up
-from manager.operations.image_logins import login_of
-from manager.operations.operations import Operations
+from manager.cluster_objects.image_logins import login_of
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.keyed_changes import edit
 from manager.state.view import View
 from manager.store.encryption import Sealer
@@ -25,7 +25,7 @@ Checks = Mapping[str, Mapping[str, CheckResult]]
 
 
 async def check_apps(
-    operations: Operations, ask: AskAgent, apps: Sequence[str], *, fresh: bool
+    operations: ClusterOperations, ask: AskAgent, apps: Sequence[str], *, fresh: bool
 ) -> Checks:
     """Ask the registries through this manager's agent."""
     view = await asyncio.to_thread(tables_of, operations.memory.objects())

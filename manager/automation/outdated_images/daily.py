@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.automation.outdated_images.check import check_apps, saving
 from manager.automation.outdated_images.report import image_statuses, main_apps
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.store.commit import Commit
 from shoal.common.clock import Clock
 from shoal.model.api.apps.outdated import ImageStatus, counts_text
@@ -29,7 +29,7 @@ class DailyCheck:
     """Checks all apps when it is turned on, and then a day after each check."""
 
     def __init__(
-        self, operations: Operations, commit: Commit, ask: AskAgent, clock: Clock
+        self, operations: ClusterOperations, commit: Commit, ask: AskAgent, clock: Clock
     ) -> None:
         self._operations = operations
         self._view = operations.memory

@@ -17,8 +17,8 @@ from manager.agents.node_queries import VolumeList
 from manager.agents.node_requests import call_node, remove_volume
 from manager.apps.commands.removal import AppRemover
 from manager.automation.review_apps.claims import ending
-from manager.operations.operations import Operations
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.controller_runner import Context
 from manager.state.app_policies.restarting_nodes import counts_as_ready
 from manager.state.keyed_changes import edit
@@ -55,7 +55,7 @@ class ReviewRemoval:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         context: Context,
         clock: Clock,
         agents: AgentConnector,

@@ -8,7 +8,7 @@ from manager.apps.api_views.app import review_status
 from manager.automation.review_apps.claims import claim, settings_of
 from manager.automation.review_apps.rights import check_claim
 from manager.automation.review_apps.values import ReviewValues
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.view import View, is_review_app
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
 from shoal.model.api.apps.review_apps import ReviewClaim, ReviewRequest
@@ -20,7 +20,7 @@ from shoal.model.shoal_labels import ADDED_DOMAINS, flag_domains
 
 
 async def claim_review(
-    operations: Operations, app: str, request: ReviewRequest, now: datetime
+    operations: ClusterOperations, app: str, request: ReviewRequest, now: datetime
 ) -> ReviewClaim:
     """Create or extend a review app as the current caller, and give it the shared values."""
     view, given = operations.memory, request.domain and parse_review_domain(request.domain)

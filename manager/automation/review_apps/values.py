@@ -18,8 +18,8 @@ from manager.apps.history.settings import (
     storing,
 )
 from manager.apps.services.shared_objects import payload_changes
-from manager.operations.operations import Operations
-from manager.operations.secrets_and_configs import new_secret, secret_bytes
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.secrets_and_configs import new_secret, secret_bytes
 from shoal.model.api.apps.settings import Setting, SettingsList
 from shoal.model.apps.settings import secret_name
 from shoal.model.changes import Change, Group, Update
@@ -34,7 +34,7 @@ from shoal.model.stack_labels import APP_LABEL
 class ReviewValues:
     """The settings of one review app, which need not be stored yet."""
 
-    def __init__(self, operations: Operations, review: ReviewApp, now: datetime) -> None:
+    def __init__(self, operations: ClusterOperations, review: ReviewApp, now: datetime) -> None:
         self._operations = operations
         self._view, self._sealer = operations.memory, operations.sealer
         self._app, self._scope = review.own_name, review_scope(review.app)

@@ -13,7 +13,7 @@ from manager.apps.intents.kinds import UpdateImages
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.automation.scheduled_updates.decider import decide, ended, must_wait, narrowed
 from manager.backup.volumes.rollout_backups import why_no_backup
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.controller_runner import Context
 from manager.orchestration.tasks.readiness import readiness_of, waiting_of
 from manager.state.sidecars import linked_specs
@@ -33,7 +33,7 @@ class ScheduledUpdater:
     """The leader's controller. A new leader repeats an attempt that has no rollout yet."""
 
     def __init__(
-        self, operations: Operations, clock: Clock, context: Context, ask_agent: AskAgent
+        self, operations: ClusterOperations, clock: Clock, context: Context, ask_agent: AskAgent
     ) -> None:
         self._operations = operations
         self._view = operations.memory

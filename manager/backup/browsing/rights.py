@@ -7,7 +7,7 @@ from manager.backup.volume_restore.rights import check_caller
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.restore_targets import NOWHERE, is_homeless, restored_as, targets_of
-from manager.operations.store_writer import WriteChecks
+from manager.cluster_objects.store_writer import WriteChecks
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.errors import ErrorCode, PermissionDenied

@@ -12,9 +12,9 @@ from manager.backup.cluster.snapshot import (
 from manager.backup.cluster.temporary_etcd import scratch_member
 from manager.ca.cluster_secrets import open_secrets
 from manager.ca.rotation_steps import signing_ca
-from manager.operations.credentials import registry_auth_of
-from manager.operations.lookup import visible_networks, visible_payloads
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.lookup import visible_networks, visible_payloads
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from shoal import __version__

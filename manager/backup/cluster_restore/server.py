@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backup.cluster.verification import verify
 from manager.backup.cluster_restore.restorer import Restorer
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.store.memory import Memory
 from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.call import Call

@@ -19,9 +19,9 @@ from manager.apps.volumes.bind_volumes import admin_images, known_volumes
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.backup.definitions.lasting_release import lasting_release
 from manager.backup.volumes.coverage import volumes_of_app
-from manager.operations.credentials import registry_auth_of
-from manager.operations.lookup import visible_networks
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.lookup import visible_networks
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.state.app_policies.dockerenv import default_of
 from manager.state.app_policies.roles import role
 from manager.state.pull_policies import is_never_pulled

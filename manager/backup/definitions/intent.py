@@ -23,8 +23,8 @@ from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.backup.definitions.definition import AppDefinition
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.lookup import visible_networks
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.lookup import visible_networks
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.state.keyed_changes import delete, put
 from manager.state.node_fit import filters
 from manager.state.node_fit.nodeinfo import Load

@@ -26,8 +26,8 @@ from manager.backup.volume_restore.room import RestoreRoom
 from manager.backup.volume_restore.room_advice import way_to_room
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.storages import Storages
-from manager.operations.operations import Operations
-from manager.operations.secrets_and_configs import new_secret
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.secrets_and_configs import new_secret
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock
 from shoal.model.api.apps.deploys import Plan
@@ -60,7 +60,7 @@ class DefinitionRestore:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         deployer: Deployer,
         storages: Storages,
@@ -243,7 +243,7 @@ class DefinitionRestore:
 
 
 async def store_secrets(
-    operations: Operations, definition: AppDefinition, now: datetime
+    operations: ClusterOperations, definition: AppDefinition, now: datetime
 ) -> None:
     """Store the secrets ahead of the deploy, because the settings name them by their IDs."""
 

@@ -23,8 +23,8 @@ from manager.backup.recreation.recreation_steps import changed_apps, later_apps,
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.storages import Storages
-from manager.operations.operations import Operations
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.wait_until import wait_until
 from manager.state.view import awaits_take_over
 from shoal.common.backup.file_names import short_id
 from shoal.common.backup.restic import Snapshot
@@ -56,7 +56,7 @@ class LaterDefinitions:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         deployer: Deployer,
         storages: Storages,

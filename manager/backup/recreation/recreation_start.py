@@ -17,7 +17,7 @@ from manager.apps.verdict.policy import RECOVERY
 from manager.apps.verdict.verdict import ServiceVerdict
 from manager.apps.verdict.watcher import Watcher
 from manager.backup.recreation.recreation_steps import record_in, startable, starting
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.clock import Clock
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Group
@@ -45,7 +45,7 @@ class _HeldWriter(SpecWriter):
 class RecreationStart:
     """One manager's view of the starts. Each request for a start advances them."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock) -> None:
         self._operations = operations
         self._view = operations.memory
         self._clock = clock

@@ -12,7 +12,7 @@ from manager.backup.storage.passphrase_notes import old_passphrases, revocation_
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.selection import protection_changed
 from manager.backup.volumes.storages import OpenVolumes, Storages
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.clock import Clock
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
@@ -37,7 +37,7 @@ class ScheduleChanges:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         open_storage: OpenVolumes,
         times_at: TimesAt,

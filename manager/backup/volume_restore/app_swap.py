@@ -12,7 +12,7 @@ from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import JobTools
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.state.data_locks import awaited_work
 from manager.state.stop_times import stop_limit
 from manager.state.view import View, is_stopped

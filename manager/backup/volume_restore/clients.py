@@ -12,7 +12,7 @@ from manager.apps.plan.container_data import restart_risks
 from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volume_restore.running_jobs import planned_stops, running_jobs
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.store_writer import WriteChecks
+from manager.cluster_objects.store_writer import WriteChecks
 from manager.orchestration.tasks.readiness import (
     PAUSED,
     finished_run,

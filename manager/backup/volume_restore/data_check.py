@@ -11,7 +11,7 @@ from manager.apps.plan.databases.findings import Mismatch, Place
 from manager.apps.plan.databases.sites import Site, layout_of
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from manager.state.database_servers import Product, clean_path, server_of
 from manager.state.view import adopted_volumes
 from shoal.common.backup.restic import Snapshot

@@ -21,8 +21,8 @@ from manager.backup.volume_restore.restore_requests import new_check, restore_st
 from manager.backup.volume_restore.running_jobs import apps_using
 from manager.backup.volumes.coverage import FIRST_COPY, volumes_of_app
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.lookup import find_node
-from manager.operations.operations import Operations
+from manager.cluster_objects.lookup import find_node
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, obstacle_to
@@ -48,7 +48,7 @@ Plans = Mapping[str, Restoration]
 class FileRestore:
     """The manager's part of one request of `shoal volume restore`."""
 
-    def __init__(self, operations: Operations, clock: Clock, ask: AskAgent) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, ask: AskAgent) -> None:
         self._operations = operations
         self._view = operations.memory
         self._clock = clock

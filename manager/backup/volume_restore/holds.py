@@ -10,7 +10,7 @@ from manager.apps.verdict.waits import QUIET, wait_for_stop
 from manager.backup.volume_restore.restore_plan import is_recreated
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.tasks.slots import stopping
 from manager.state.keyed_changes import insert
 from manager.volumes import moves as volume_moves

@@ -8,7 +8,7 @@ from shlex import quote
 
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.replication import nodes
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
 from manager.state.keyed_changes import insert

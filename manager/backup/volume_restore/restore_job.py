@@ -39,7 +39,7 @@ from manager.backup.volumes.restore_targets import targets_of
 from manager.backup.volumes.rollout_backups import kept_snapshot
 from manager.backup.volumes.status import knowing_of, record_of
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of

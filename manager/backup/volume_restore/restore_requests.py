@@ -10,7 +10,7 @@ from manager.backup.volume_restore.failures import cancelling, requesting
 from manager.backup.volume_restore.held_back import releasing, volume_users
 from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import admitting_restore, check_admitted
 from manager.state.app_policies.restores import check_of
@@ -68,7 +68,7 @@ def new_restore(
 
 
 def start_restore(
-    operations: Operations,
+    operations: ClusterOperations,
     app: str,
     request: RestoreRequest,
     restoration: Restoration,

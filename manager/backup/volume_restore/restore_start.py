@@ -26,7 +26,7 @@ from manager.backup.volume_restore.start_obstacles import missing_image
 from manager.backup.volumes.failed_data import with_verdict
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.waking import waking
+from manager.cluster_objects.waking import waking
 from manager.orchestration.slots.transitions import Order, stop, successor
 from manager.orchestration.tasks.new_tasks import TaskMaker
 from manager.orchestration.tasks.readiness import readiness_of

@@ -8,7 +8,7 @@ from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.restore_targets import NOWHERE
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.store_writer import WriteChecks
+from manager.cluster_objects.store_writer import WriteChecks
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.model.access.privileges import refuse

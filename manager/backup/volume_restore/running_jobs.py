@@ -11,7 +11,7 @@ from shlex import join
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.backup.volume_restore.initiators import is_initiator, may_write
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.store_writer import WriteChecks
+from manager.cluster_objects.store_writer import WriteChecks
 from manager.orchestration.services.cron_jobs import giving_up_run
 from manager.orchestration.tasks.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.tasks.slots import unreachable

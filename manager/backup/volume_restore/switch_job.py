@@ -20,7 +20,7 @@ from manager.backup.volume_restore.stop_snapshots import (
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.state.keyed_changes import edit, put
 from manager.state.view import View, is_stopped

@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from manager.apps.rollout.logins import open_logins
-from manager.operations.credentials import seal_registry_auth
+from manager.cluster_objects.credentials import seal_registry_auth
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables

@@ -11,8 +11,8 @@ from manager.backup.volumes.node_jobs import NodeJobs
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import record_of
 from manager.backup.volumes.storages import Storages
-from manager.operations.operations import Operations
-from manager.operations.store_writer import WriteChecks
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.store_writer import WriteChecks
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
@@ -38,7 +38,7 @@ class JobTools(Struct, frozen=True, kw_only=True):
     node_jobs: NodeJobs
     node_volumes: NodeVolumes
     checks: WriteChecks
-    operations: Operations
+    operations: ClusterOperations
     ask_agent: AskAgent
     copies: RunningCopies
 

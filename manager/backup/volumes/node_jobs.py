@@ -16,10 +16,10 @@ from manager.agents.job_streams import SILENT_SECONDS, job_events
 from manager.backup.storage.repository import Repository, RepositoryDamaged
 from manager.backup.volumes.coming_specs import coming_view
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
+from manager.cluster_objects.credentials import RegistryLogins
+from manager.cluster_objects.image_logins import source_login
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments.builder import DecryptedSecrets
-from manager.operations.credentials import RegistryLogins
-from manager.operations.image_logins import source_login
-from manager.operations.secrets_and_configs import secret_bytes
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from shoal.common.aio.concurrent import alongside

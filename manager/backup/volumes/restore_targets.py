@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
 from manager.backup.volumes.volume_users import services_using
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out

@@ -1,4 +1,4 @@
-"""Tells agents which rules of `manager.state.app_policies` apply to each of their tasks. Pure."""
+"""Tells agents which of `manager.state.app_policies` apply to each of their tasks. Pure."""
 
 from collections.abc import Iterable, Sequence
 from functools import cache, partial

@@ -8,11 +8,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from manager.access.app_views import service_names
+from manager.cluster_objects.operations import ClusterOperations
 from manager.monitoring.alerts.channel_specs import HTTP, checked, destination_of, parse_url
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.messages import message_of
 from manager.monitoring.alerts.rules import ALL, settings_of
-from manager.operations.operations import Operations
 from manager.state.keyed_changes import put
 from manager.store.codec import encode
 from manager.store.commit import MAX_OPS
@@ -37,7 +37,7 @@ _MAX_DAYS = 365
 class Configuration:
     """Validates and stores changes to the alert configuration."""
 
-    def __init__(self, operations: Operations, clock: Clock) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

@@ -12,11 +12,11 @@ from functools import partial
 
 import structlog
 
+from manager.cluster_objects.operations import ClusterOperations
 from manager.monitoring.alerts import records, summaries
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver, Outbox
 from manager.monitoring.alerts.rules import Tracker, settings_of, unknown_causes
-from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context
 from manager.store.commit import OUTCOME_SECONDS
 from manager.store.memory import Memory
@@ -41,7 +41,7 @@ class _Notifier:
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         context: Context,
         problems: Problems,
         deliver: Deliver,

@@ -14,9 +14,9 @@ from manager.ca.authority import ClusterAuthority, EtcdAuthority, Subject
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.rotation_steps import single_root_trust
 from manager.ca.tokens import new_tokens
+from manager.cluster_objects.networks import ingress_network
 from manager.nodes.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.nodes.membership.secret_files import ManagerFiles
-from manager.operations.networks import ingress_network
 from manager.orchestration.allocator.pools import pool_of_nodes
 from manager.state.mesh.admission import initial_records
 from manager.store.commit import Commit

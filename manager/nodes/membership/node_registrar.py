@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from manager.ca.authorities import Authorities
 from manager.ca.authority import requested_key
 from manager.ca.tokens import role_of_token
+from manager.cluster_objects.clock_reports import ClockReports
 from manager.nodes.membership.join_listener import JoiningHost, SignedCertificate
-from manager.operations.clock_reports import ClockReports
 from manager.state.mesh import admission
 from manager.state.view import mesh_of
 from manager.store.commit import Commit

@@ -2,8 +2,8 @@
 
 from datetime import datetime, timedelta
 
+from manager.cluster_objects.clock_reports import ClockReports
 from manager.nodes.membership.own_certificates import OwnCertificates
-from manager.operations.clock_reports import ClockReports
 from manager.state.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.common.cluster.certificate_renewal import is_valid_at

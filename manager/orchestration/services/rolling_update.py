@@ -2,7 +2,7 @@
 
 Keyed by service; called when the service or its tasks change, after the service's mode.
 Progress is stored in `Service.update`, and the user-visible status in `Service.update_status`.
-If a user changes the service, `manager.operations` sets `update_status` to None
+If a user changes the service, `manager.cluster_objects` sets `update_status` to None
 (ROLLBACK_STARTED for a rollback), and the update restarts but keeps monitoring the slots
 already started.
 

@@ -5,7 +5,7 @@ from shlex import quote
 
 import msgspec
 
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import (
     best_for_copies,

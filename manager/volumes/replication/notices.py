@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence, Set
 from shlex import quote
 
-from manager.operations.service_checks.replicated_volumes import new_volumes
+from manager.cluster_objects.service_checks.replicated_volumes import new_volumes
 from manager.orchestration.scheduler.replicated_volumes import exists
 from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
 from manager.state.view import View, adopted_volumes

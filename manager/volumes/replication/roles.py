@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from manager.operations.lookup import find_node
+from manager.cluster_objects.lookup import find_node
 from manager.orchestration.replication.groups import VolumeGroup, group_of
 from manager.orchestration.replication.nodes import copy_on, why_not_for_copies, why_not_primary
 from manager.orchestration.replication.older_copies import is_older

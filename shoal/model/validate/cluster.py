@@ -1,4 +1,4 @@
-"""Validates cluster settings for `manager.operations.cluster` and `docker swarm init`. Pure."""
+"""Validates settings for `manager.cluster_objects.cluster` and `docker swarm init`. Pure."""
 
 from collections.abc import Sequence
 from ipaddress import IPv4Network

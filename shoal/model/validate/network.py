@@ -1,6 +1,6 @@
 """Validate the spec of a cluster network. Pure.
 
-`manager.operations.networks` checks it against other networks.
+`manager.cluster_objects.networks` checks it against other networks.
 """
 
 import re

@@ -1,4 +1,4 @@
-"""Validate the spec of a node. Pure; called by `manager.operations.nodes`."""
+"""Validate the spec of a node. Pure; called by `manager.cluster_objects.nodes`."""
 
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import Availability, NodeRole

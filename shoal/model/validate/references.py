@@ -1,6 +1,7 @@
 """Validate a service's references to secrets and configs, and their target files. Pure.
 
-Called by `container`. `manager.operations.service_checks.references` checks that they exist.
+Called by `container`.
+`manager.cluster_objects.service_checks.references` checks that they exist.
 """
 
 from collections.abc import Sequence

@@ -1,7 +1,7 @@
 """Validate the spec of a service: name, mode, update settings, ports. Pure.
 
 The task template is checked by `task`, conflicts with other objects (names, published ports) by
-`manager.operations`, which calls this before it writes anything.
+`manager.cluster_objects`, which calls this before it writes anything.
 """
 
 import re

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from manager.access.deployer_images import MAX_LISTED
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.access.api import Role
 from shoal.model.api.routes.table import ROUTES
 from tests.architecture.test_routes import example

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 from yarl import URL
 
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from shoal.common.engine_http.client import Client
 from shoal.model.access.records import AppUser
 from shoal.model.access.token_format import parse_token

@@ -10,10 +10,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from manager.ca.authority import ClusterAuthority, Subject
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.dispatcher.service import ACCESS
 from manager.dispatcher.sessions import Sessions
-from manager.operations.operations import RandomSources
 from manager.store.commit import Commit
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from manager.apps.compose.conversion import convert
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.apps.port_addresses import AddressState

@@ -9,7 +9,7 @@ from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.history.settings import SECRET, VARIABLE
 from manager.apps.services.spec_entries import container_of, environment_of
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.api.apps.deploys import DeployEvent, Verdict

@@ -13,7 +13,7 @@ from manager.apps.commands.stop import Stop
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.history.failure_marks import note_failed_deploy
 from manager.apps.services.spec_entries import with_container
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.spec_journal import SpecJournal
 from shoal.model.apps.version_ledger import AppLedger

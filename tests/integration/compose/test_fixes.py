@@ -8,7 +8,7 @@ from manager.apps.api_views.history import history
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.single_changes import SingleChanges
 from manager.apps.history.versions import stored_versions
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.apps.services import ServiceChange
 from shoal.model.apps.versions import EDIT

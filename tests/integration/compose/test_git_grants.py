@@ -14,8 +14,8 @@ from manager.apps.commands.image_update import update_intent
 from manager.automation.outdated_images.check import check_apps
 from manager.backup.volumes.dump_services import dump_loader
 from manager.backup.volumes.node_jobs import NodeJobs
-from manager.operations.credentials import registry_auth_of
-from manager.operations.image_logins import login_of, source_login
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.image_logins import login_of, source_login
 from manager.state import pauses
 from manager.state.source_grants import job_apps
 from shoal.common.engine_http.callers import acting_as, current_caller

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.runs import Runs
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.job_history.records import stored_history
 from manager.state import mixed_versions
 from shoal.cli.compose.untrusted_paths import PathGuard

@@ -11,7 +11,7 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.history.edits_outside_files import edits_of
 from manager.apps.history.versions import next_version, stored_versions
 from manager.apps.services.spec_entries import with_container
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.apps.lifecycle import RunRequest
 from shoal.model.apps.spec_journal import SpecJournal

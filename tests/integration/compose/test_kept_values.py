@@ -6,7 +6,7 @@ from manager.apps.files.admin_only_stand_ins import Withheld
 from manager.apps.render.values import restored_spec
 from manager.apps.services.service_specs import resolved
 from manager.apps.services.spec_entries import container_of
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from shoal.model.api.apps.settings import SecretsChange
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import TaskStatus

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.single_changes import SingleChanges
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.services import cron_jobs
 from shoal.model.errors import InvalidArgument
 from shoal.model.shoal_labels import JOB_SCHEDULE, UPDATE_SCHEDULE

@@ -3,7 +3,7 @@
 import asyncio
 
 from manager.apps.services.spec_entries import with_entries
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from tests.integration.compose.settings_app import SettingsApp, with_app
 
 SHOP = """\

@@ -27,7 +27,7 @@ from manager.automation.review_apps.claims import ending
 from manager.automation.review_apps.requests import claim_review
 from manager.backup.take_over import paused_work
 from manager.backup.volumes.coverage import all_volumes
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from shoal.cli.apps.deploy.review_deploy import ReviewDeploy
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import ProjectOptions

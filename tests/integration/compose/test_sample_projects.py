@@ -6,8 +6,8 @@ import pytest
 
 from manager.apps.commands.editor import Editor
 from manager.apps.networks.completion import with_networking
-from manager.operations.service_checks.service_networks import without_bridge
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.service_checks.service_networks import without_bridge
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from manager.store.tables import tables_of
 from tests.builders import make_service
 from tests.integration.compose.sample_projects import SAMPLES, app_of, loaded, outcome

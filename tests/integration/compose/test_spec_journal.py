@@ -4,7 +4,7 @@ import asyncio
 
 from manager.apps.api_views.app import app_status
 from manager.apps.history.history_store import read_history
-from manager.operations.store_quota import growth_of
+from manager.cluster_objects.store_quota import growth_of
 from manager.orchestration.updates.journal_entries import KEPT_ENTRIES, entries_of
 from manager.store.draft import Draft
 from shoal.model.apps.spec_journal import SpecJournal

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.history import history
 from manager.apps.networks.completion import with_networking
-from manager.operations.networks import canonical_network
-from manager.operations.service_checks.service_networks import resolve_networks
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.networks import canonical_network
+from manager.cluster_objects.service_checks.service_networks import resolve_networks
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from manager.orchestration.tasks.slots import compare_specs
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.shoal_labels import ALIASES, REPLACE

@@ -7,7 +7,7 @@ import pytest
 from manager.apps.history.source_history import app_files
 from manager.apps.history.stored_compose_files import file_changes
 from manager.apps.history.versions import stored_versions
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.apps.settings import VariablesChange
 from shoal.model.apps.files.compose_files import ComposeFiles, app_owner

@@ -1,6 +1,6 @@
 """What a service gets when it begins to use a setting whose stored value has failed."""
 
-from manager.operations.secrets_and_configs import secret_bytes
+from manager.cluster_objects.secrets_and_configs import secret_bytes
 from shoal.model.api.apps.settings import SecretsChange
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.integration.compose.settings_app import with_app

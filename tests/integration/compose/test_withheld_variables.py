@@ -16,10 +16,10 @@ from manager.apps.commands.request_intents import RequestIntents
 from manager.apps.files import uses
 from manager.apps.files.admin_only_rules import recorded
 from manager.apps.services.spec_entries import entry_for, with_container, with_entries
+from manager.cluster_objects.plan_context import current_plan
+from manager.cluster_objects.services import ServiceUpdate
+from manager.cluster_objects.wait_until import wait_until
 from manager.daemon import app_controllers
-from manager.operations.plan_context import current_plan
-from manager.operations.services import ServiceUpdate
-from manager.operations.wait_until import wait_until
 from manager.store.kv import NoSpace, Put
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import DeployRequest

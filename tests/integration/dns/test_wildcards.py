@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from aiohttp.test_utils import RawTestServer
 
+from manager.cluster_objects.ingress.dns_zones import DnsZones
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.dns.program import carry_out
 from manager.ingress.dns.settings import Access, parse_access
 from manager.ingress.dns.zone_jobs import Job, Order, Outcome
-from manager.operations.ingress.dns_zones import DnsZones
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put

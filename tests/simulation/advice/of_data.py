@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from manager.backup.cluster import status
 from manager.backup.due import Job
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.model.api.problems import ProblemKind as Kind
 from shoal.model.api.routes.shoal_routes import HOST_PATHS, JOB_BACK_UP, JOB_SWAP, VOLUME_STATUS
 from shoal.model.api.routes.usage_routes import HOST_DISK

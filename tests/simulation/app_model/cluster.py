@@ -8,10 +8,10 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.automation.autoscaling.sleep import Sleep
+from manager.cluster_objects.secrets_and_configs import secret_bytes
+from manager.cluster_objects.waking import Waker
 from manager.ingress.traefik_service import proxy_tasks
 from manager.ingress.traffic.watch import TrafficWatch
-from manager.operations.secrets_and_configs import secret_bytes
-from manager.operations.waking import Waker
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
 from shoal.common.clock import monotonic

@@ -13,7 +13,7 @@ from typing import override
 
 from msgspec.structs import replace
 
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.control_loop.table import TABLE
 from manager.state.serving import is_down
 from manager.store.commit import Commit

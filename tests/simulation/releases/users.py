@@ -12,7 +12,7 @@ from manager.apps.commands.canary_decisions import CanaryDecider
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.removal import AppRemover
 from manager.apps.commands.stop import Stop
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.deploys import DeployEvent, DeployRequest, RollbackRequest, Verdict
 from shoal.model.assignment import AssignedTask

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace
 
-from manager.operations.waking import Waker
+from manager.cluster_objects.waking import Waker
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.state.view import is_confirmed
 from shoal.model.changes import Create, Group, Update
 from shoal.model.container import Mount, VolumeOptions

@@ -19,10 +19,10 @@ from manager.ca.authority import DEFAULT_LIFETIME, EtcdAuthority, Subject
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.rotation_steps import single_root_trust
 from manager.ca.tokens import new_tokens
+from manager.cluster_objects.clock_reports import ClockReports
 from manager.nodes.membership.node_registrar import NodeRegistrar
 from manager.nodes.membership.own_certificates import OwnCertificates
 from manager.nodes.membership.secret_files import ManagerFiles
-from manager.operations.clock_reports import ClockReports
 from manager.store.codec import encode
 from manager.store.encryption import Sealer, new_data_key
 from manager.store.keys import session_key

@@ -35,9 +35,9 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.values import restored_spec
 from manager.apps.services.service_specs import named, resolved
-from manager.operations.credentials import registry_auth_of
-from manager.operations.image_logins import caller_logins
-from manager.operations.lookup import find_service
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.image_logins import caller_logins
+from manager.cluster_objects.lookup import find_service
 from manager.store.tables import Tables, tables_of
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call

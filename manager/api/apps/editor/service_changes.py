@@ -14,7 +14,7 @@ from manager.apps.plan.container_data import deletion_risks, removal_risks, rest
 from manager.apps.plan.databases.harmless_changes import remaining_risks
 from manager.apps.plan.risk_confirmation import identified
 from manager.apps.services.service_risks import service_risks
-from manager.operations.lookup import find_service
+from manager.cluster_objects.lookup import find_service
 from manager.orchestration.tasks.readiness import update_state
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

@@ -20,7 +20,7 @@ from manager.apps.verdict.blame import cause_of
 from manager.apps.verdict.policy import VERIFY, VOLUME_RESTORE, Policy
 from manager.apps.verdict.verdict import Failed, Working, new_watch
 from manager.apps.verdict.watcher import Watcher
-from manager.operations.lookup import find_service
+from manager.cluster_objects.lookup import find_service
 from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event

@@ -1,7 +1,7 @@
 """Converts nodes into the JSON of `GET /nodes`. Pure."""
 
 from manager.api.engine.wire.envelope import Json, envelope
-from manager.operations.cluster import TLSInfo
+from manager.cluster_objects.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.nodes.plugins import NOTE

@@ -6,7 +6,7 @@ import msgspec
 
 from manager.api.engine.wire.envelope import Json, envelope
 from manager.api.engine.wire.nodes import tls_json
-from manager.operations.cluster import TLSInfo
+from manager.cluster_objects.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.objects import Cluster, Node
 from shoal.model.problems.store_usage import StoreUsage, store_warning

@@ -8,7 +8,7 @@ from msgspec import Struct
 from manager.apps.commands.settings_requests import CheckedChange, SettingsRequests
 from manager.apps.files.pasted_project import IMAGE_SERVICE
 from manager.apps.history.settings import SECRET, VARIABLE
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.view import View
 from manager.store.commit import fold
 from manager.store.draft import Draft
@@ -57,7 +57,7 @@ class NewAppValues(Struct, frozen=True):
 
 
 async def new_app_values(
-    operations: Operations, clock: Clock, app: str, request: NewApp
+    operations: ClusterOperations, clock: Clock, app: str, request: NewApp
 ) -> NewAppValues:
     """Check the request's values as `shoal env set` and `shoal secret set` would."""
     requests = SettingsRequests(operations, clock, app, is_new=True)

@@ -25,7 +25,7 @@ from manager.apps.plan.dry_run import Simulation
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.view import View, is_stopped
 from manager.store.tables import Tables
@@ -76,7 +76,7 @@ async def with_canaries(
     view: Tables,
     target: Target,
     plan: DeployPlan,
-    operations: Operations,
+    operations: ClusterOperations,
     now: datetime,
 ) -> DeployPlan:
     """Return the plan with the services that hold, and with what to tell of canaries."""

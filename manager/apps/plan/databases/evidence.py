@@ -7,8 +7,8 @@ import structlog
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.databases.findings import Place
 from manager.apps.plan.steps import ServiceStep
-from manager.operations.credentials import registry_auth_of
-from manager.operations.image_logins import caller_logins
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.image_logins import caller_logins
 from manager.state.database_servers import clean_path
 from manager.state.view import View, is_lost
 from manager.store.encryption import Sealer

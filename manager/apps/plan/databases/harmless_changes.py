@@ -10,7 +10,7 @@ from datetime import datetime
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.databases.recognition import Recognizer
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_policies.restores import is_being_restored
 from manager.state.keyed_changes import edit
 from manager.state.view import View
@@ -47,7 +47,7 @@ async def without_harmless(
 
 
 async def remaining_risks(
-    operations: Operations,
+    operations: ClusterOperations,
     ask: AskAgent,
     service: Service,
     spec: ServiceSpec,

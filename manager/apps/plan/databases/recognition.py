@@ -13,7 +13,7 @@ from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.services.spec_entries import container_of
 from manager.apps.volumes.bind_volumes import nodes_with
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.scheduler.volume_claims import meets_constraints
 from manager.state.source_grants import granted_paths
 from manager.state.view import View, is_lost
@@ -46,7 +46,9 @@ class Recognized(NamedTuple):
 class Recognizer:
     """The queries of one plan. `view` is the cluster before it, and `after` has its changes."""
 
-    def __init__(self, view: View, after: View, operations: Operations, ask: AskAgent) -> None:
+    def __init__(
+        self, view: View, after: View, operations: ClusterOperations, ask: AskAgent
+    ) -> None:
         self._view = view
         self._after = after
         self._operations = operations

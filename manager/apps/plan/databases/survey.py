@@ -17,7 +17,7 @@ from manager.apps.plan.databases.transitions import (
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.database_servers import (
     Product,
     launch_settings,
@@ -39,7 +39,7 @@ from shoal.model.volumes.data_mounts import data_mounts
 
 
 async def survey_databases(
-    view: Tables, target: Target, plan: DeployPlan, operations: Operations, ask: AskAgent
+    view: Tables, target: Target, plan: DeployPlan, operations: ClusterOperations, ask: AskAgent
 ) -> Findings:
     """Return the findings. No node is asked about a service that starts as it did before."""
     steps = [step for step in plan.services if _needs_check(view, target, step)]
@@ -88,7 +88,7 @@ class _Survey:
         self,
         view: View,
         steps: Sequence[ServiceStep],
-        operations: Operations,
+        operations: ClusterOperations,
         evidence: Evidence,
     ) -> None:
         self._view = view

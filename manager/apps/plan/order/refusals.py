@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from manager.apps.plan.order.change import AppChange
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.operations.services import check_against_cluster
+from manager.cluster_objects.services import check_against_cluster
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.model.changes import Delete, Update

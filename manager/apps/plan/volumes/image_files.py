@@ -17,7 +17,7 @@ from manager.apps.volumes.hidden_files import (
     expected_refreshes,
     filled_mounts,
 )
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.member_groups import specs_after
 from manager.state.view import View
 from shoal.common.aio.concurrent import run_all
@@ -29,7 +29,7 @@ from shoal.model.rollouts import AppRollout
 
 
 async def with_hidden_files(
-    view: View, target: Target, plan: DeployPlan, operations: Operations, ask: AskAgent
+    view: View, target: Target, plan: DeployPlan, operations: ClusterOperations, ask: AskAgent
 ) -> DeployPlan:
     """Add a risk for each such mount. One that the owner has accepted before is only told."""
     steps = [step for step in plan.services if _gets_new_image(target, step)]

@@ -28,7 +28,7 @@ from manager.apps.verdict.verdict import (
     new_watch,
     verdict,
 )
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.canary_analysis.readings import ProbeRound, Reading, probe_round
 from manager.orchestration.canary_analysis.verdicts import (
     Notes,
@@ -72,7 +72,7 @@ class Probe(Protocol):
 class CanaryTools(msgspec.Struct, frozen=True, kw_only=True):
     """What the controller uses of its manager."""
 
-    operations: Operations
+    operations: ClusterOperations
     clock: Clock
     read_traffic: Callable[[Watched], Traffic]
     probe: Probe

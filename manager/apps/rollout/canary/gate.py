@@ -9,10 +9,10 @@ from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import obstacle
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
-from manager.operations.credentials import seal_registry_auth
-from manager.operations.image_logins import kept_login
-from manager.operations.operations import Operations
-from manager.operations.services import new_service
+from manager.cluster_objects.credentials import seal_registry_auth
+from manager.cluster_objects.image_logins import kept_login
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.services import new_service
 from manager.orchestration.updates.canary_ends import in_phase
 from manager.state.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -32,7 +32,7 @@ from shoal.model.rollouts import AppRollout
 class CanaryGate:
     """The canaries of the rollout `uid`."""
 
-    def __init__(self, operations: Operations, clock: Clock, app: str, uid: str) -> None:
+    def __init__(self, operations: ClusterOperations, clock: Clock, app: str, uid: str) -> None:
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock

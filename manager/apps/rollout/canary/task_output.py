@@ -4,7 +4,7 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.message_masking import AppValues
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.routes.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.canary.records import FailedTask
@@ -36,7 +36,9 @@ class _Container(msgspec.Struct, frozen=True, rename="pascal"):
     state: _State
 
 
-async def failed_task(operations: Operations, ask_agent: AskAgent, task: Task) -> FailedTask:
+async def failed_task(
+    operations: ClusterOperations, ask_agent: AskAgent, task: Task
+) -> FailedTask:
     """Return the task with its output, in lines that are short enough to store."""
     is_placed = task.node_id is not None and task.status.state > TaskState.PENDING
     node = operations.memory.node(task.node_id) if task.node_id and is_placed else None
@@ -49,7 +51,9 @@ async def failed_task(operations: Operations, ask_agent: AskAgent, task: Task) -
     )
 
 
-async def task_output(operations: Operations, ask_agent: AskAgent, task: Task) -> list[str]:
+async def task_output(
+    operations: ClusterOperations, ask_agent: AskAgent, task: Task
+) -> list[str]:
     """Return a task's last log lines, and the output of a failed health check."""
     if task.node_id is None:
         return []
@@ -66,7 +70,7 @@ async def task_output(operations: Operations, ask_agent: AskAgent, task: Task) -
 
 
 async def last_lines(
-    operations: Operations, ask_agent: AskAgent, task: Task
+    operations: ClusterOperations, ask_agent: AskAgent, task: Task
 ) -> list[tuple[str, str]]:
     """Return the time and the text of each of a task's last log lines."""
     lines = await _log(ask_agent, task.node_id, task) if task.node_id else []

@@ -8,7 +8,7 @@ from manager.apps.rollout.lifecycle.owed_urls import forgetting_urls, is_alone, 
 from manager.apps.rollout.reporting.progress import POLL_SECONDS, ProgressLines
 from manager.apps.rollout.response_check import silent_services
 from manager.apps.verdict.waits import QUIET
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.state.app_operations import record_of
 from manager.state.view import View
@@ -51,7 +51,7 @@ def left_to_other_change(view: View, app: str, uid: str) -> list[str]:
 
 
 async def check_responses(
-    operations: Operations, ending: Ending
+    operations: ClusterOperations, ending: Ending
 ) -> tuple[list[ServiceFailure], list[Note]]:
     """Return the failures and warnings. Once the app is whole, its URLs must work again."""
     view, app = operations.memory, ending.app
@@ -75,7 +75,7 @@ async def check_responses(
 
 
 async def unanswered(
-    operations: Operations,
+    operations: ClusterOperations,
     ending: Ending,
     lines: ProgressLines,
     check_current: Callable[[], object] = bool,

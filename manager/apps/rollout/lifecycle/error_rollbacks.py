@@ -16,7 +16,7 @@ from manager.apps.rollout.canary.standing import canary_of
 from manager.apps.rollout.expected_urls import expected_of
 from manager.apps.rollout.states import Rollout, States
 from manager.apps.verdict.blame import blaming
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import readiness_of
 from manager.orchestration.tasks.slots import has_same_tasks
 from manager.orchestration.updates.rollback_target import fallback_spec
@@ -54,7 +54,7 @@ _QUIET_SECONDS = 3.0
 
 
 async def with_rollbacks(
-    operations: Operations,
+    operations: ClusterOperations,
     ask_agent: AskAgent,
     rollout: Rollout,
     states: States,
@@ -121,7 +121,7 @@ def _may_go_back(view: View, rollout: AppRollout, step: ServiceStep, service: Se
 
 
 async def _harm(
-    operations: Operations,
+    operations: ClusterOperations,
     ask_agent: AskAgent,
     rollout: AppRollout,
     expected: Expected,
@@ -158,7 +158,9 @@ async def _has_new_foreign_image(
         return not shows_private_image(error, parse_reference(image))
 
 
-async def _lasting_errors(operations: Operations, expected: Expected, service: Service) -> str:
+async def _lasting_errors(
+    operations: ClusterOperations, expected: Expected, service: Service
+) -> str:
     """Probe a service until it works, or has failed for long enough; then say how it fails."""
     began, failing_since = monotonic(), None
     while True:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.apps.rollout.lifecycle.owed_urls import noting_urls
 from manager.apps.rollout.working_urls import working_now
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from manager.state.app_operations import MAX_OPERATIONS, admitted, operation_of, record_of
 from manager.state.caller_rights import account_of, lost_access
 from manager.state.keyed_changes import put
@@ -30,7 +30,7 @@ BEAT_SECONDS = 4.0
 
 
 def new_operation(
-    operations: Operations,
+    operations: ClusterOperations,
     clock: Clock,
     kind: OperationKind,
     services: Iterable[str],
@@ -55,7 +55,12 @@ class Ownership:
     """One command's entry in the record. With `is_admitted`, the record has it already."""
 
     def __init__(
-        self, operations: Operations, app: str, wanted: Operation, *, is_admitted: bool = False
+        self,
+        operations: ClusterOperations,
+        app: str,
+        wanted: Operation,
+        *,
+        is_admitted: bool = False,
     ) -> None:
         self._operations = operations
         self._writer = operations.writer

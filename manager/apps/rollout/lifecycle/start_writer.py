@@ -9,8 +9,8 @@ from manager.apps.rollout.scaling import was_written
 from manager.apps.rollout.service_stops import starting_again
 from manager.apps.rollout.spec_writer import SpecWriter, restarted
 from manager.apps.services.service_specs import with_force_update
-from manager.operations.operations import Operations
-from manager.operations.waking import waking
+from manager.cluster_objects.operations import ClusterOperations
+from manager.cluster_objects.waking import waking
 from manager.state.replicas import is_asleep
 from shoal.common.clock import Clock
 from shoal.model.apps.scale import is_same_spec
@@ -28,7 +28,7 @@ class StartWriter(SpecWriter):
 
     def __init__(
         self,
-        operations: Operations,
+        operations: ClusterOperations,
         clock: Clock,
         app: str,
         ownership: Ownership,

@@ -14,7 +14,7 @@ from manager.apps.history.history_store import read_history
 from manager.apps.history.source_history import SourceHistory
 from manager.apps.rollout.pace.at_once import replaced_at_once, surge_candidates
 from manager.apps.rollout.states import Rollout, States
-from manager.operations.operations import Operations
+from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.aio.concurrent import run_all
 from shoal.model.api.routes.usage_routes import HOST_LOAD
 from shoal.model.api.usage import HostLoad
@@ -28,7 +28,7 @@ _USABLE_PART = 0.5
 class SurgeRoom:
     """Measures beside the rollout's first steps, and puts the result into its timers."""
 
-    def __init__(self, operations: Operations, ask_agent: AskAgent) -> None:
+    def __init__(self, operations: ClusterOperations, ask_agent: AskAgent) -> None:
         self._operations = operations
         self._queries = NodeQueries(ask_agent, _ANSWER_SECONDS)
         self._has_begun = asyncio.Event()

@@ -22,11 +22,11 @@ from manager.api.app import cluster_api
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens
+from manager.cluster_objects.networks import ingress_network
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.controller_table import CONTROLLERS
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.ingress.probes.service_probes import ProbeService
-from manager.operations.networks import ingress_network
-from manager.operations.operations import RandomSources
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.settings.schedule import set_schedule
-from manager.operations.services import ServiceUpdate, changed_service
+from manager.cluster_objects.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_new_schedules, why_no_schedule
 from manager.orchestration.services.refresh_schedules import why_no_refresh
 from manager.orchestration.tasks.cron_schedules import next_run

@@ -70,6 +70,6 @@ async def test_refusal_of_the_node_is_passed_on_at_once(tmp_path: Path) -> None:
 
 async def test_removal_succeeds_if_no_report_is_stored(tmp_path: Path, monkeypatch) -> None:
     """Without a quorum, removing a volume may be the way to free a manager's disk."""
-    monkeypatch.setattr("manager.operations.volume_reports._REPORT_SECONDS", 0.05)
+    monkeypatch.setattr("manager.cluster_objects.volume_reports._REPORT_SECONDS", 0.05)
     async with cluster_with_volume(tmp_path) as (_, client, _):
         assert (await client.ask("DELETE", REQUESTS["volume rm"]))[0] == 204

@@ -7,7 +7,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.changes import Delete, Update

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.ingress.domain_label import DOMAIN_LABEL

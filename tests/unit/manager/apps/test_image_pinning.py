@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.defaults import image_of
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from tests.unit.manager.api.manager_api import describe

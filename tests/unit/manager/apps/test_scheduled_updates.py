@@ -10,9 +10,9 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.history.rejected_images import rejected_images
 from manager.apps.plan import pipeline
 from manager.automation.git.branches import successor
+from manager.cluster_objects.services import ServiceUpdate
 from manager.monitoring.alerts.rules import is_alerted
 from manager.monitoring.problems.scheduled_updates import failed_updates
-from manager.operations.services import ServiceUpdate
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.git_sources import BranchState
 from shoal.model.apps.records import Commit

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.automation.autoscaling.sleep import CLOSED_SECONDS, Sleep
+from manager.cluster_objects.waking import Waker
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_spec, proxy_tasks
 from manager.ingress.traffic.watch import TrafficWatch
 from manager.monitoring.problems.service_state import standing_of
-from manager.operations.waking import Waker
 from manager.state.replicas import is_asleep
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, PermissionDenied

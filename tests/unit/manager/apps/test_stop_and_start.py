@@ -11,8 +11,8 @@ from manager.apps.commands.stop import Stop
 from manager.apps.history.versions import stored_versions
 from manager.apps.plan.risk_confirmation import UnconfirmedRisks
 from manager.apps.services.service_risks import stop_risks
+from manager.cluster_objects.services import ServiceUpdate
 from manager.monitoring.problems.service_state import standing_of
-from manager.operations.services import ServiceUpdate
 from manager.state.app_policies.dependencies import stored_dependencies
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest

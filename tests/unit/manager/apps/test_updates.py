@@ -12,7 +12,7 @@ from manager.apps.commands.image_update import finish_unchanged, update_intent
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.desired_state.followed_tags import Fixed, followed_tags
 from manager.apps.services.spec_entries import with_container
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.callers import acting_as

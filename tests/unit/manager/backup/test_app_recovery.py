@@ -11,7 +11,7 @@ from manager.apps.history.settings import read_settings
 from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from manager.state.app_policies.roles import Sign, role
 from manager.state.view import adopted_volumes, is_stopped
 from shoal.common.compose.file_reader import FileReader

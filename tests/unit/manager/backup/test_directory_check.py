@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from manager.backup.cluster.backups import Backups
 from manager.backup.cluster.files import BackupFiles
-from manager.backup.cluster.operations import Backups
 from manager.backup.cluster.scheduled_backups import ScheduledBackups
 from manager.backup.settings.schedule import set_schedule
 from manager.backup.storage import directory_check, places

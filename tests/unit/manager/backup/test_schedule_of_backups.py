@@ -8,14 +8,14 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from manager.backup.cluster.backups import Backups
 from manager.backup.cluster.files import BackupFiles
-from manager.backup.cluster.operations import Backups
 from manager.backup.cluster.scheduled_backups import Save, ScheduledBackups
 from manager.backup.cluster.snapshot import read_snapshot
 from manager.backup.cluster.status import backup_status, begun_backup, overdue
 from manager.backup.settings.schedule import run_now, set_schedule
 from manager.backup.storage_names import storage_name
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.kv import Put

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.api.backups import volume_backups
 from manager.api.backups.cluster import BackupHandlers
-from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.backups import Backups
 from manager.backup.cluster.scheduled_backups import ScheduledBackups
 from manager.backup.cluster.status import backup_status
 from manager.backup.settings.schedule import set_schedule, taking_over

@@ -10,9 +10,9 @@ from typing import Any, override
 from msgspec.structs import replace
 
 from agent.cluster.session.assignments import NOTHING, merge
+from manager.cluster_objects.operations import RandomSources
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.dispatcher.assignments.builder import DecryptedSecrets
-from manager.operations.operations import RandomSources
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.election import Candidate

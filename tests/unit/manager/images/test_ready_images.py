@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.apps.cron_images import pull_cron_images
+from manager.cluster_objects.credentials import seal_registry_auth
 from manager.images.hosts import ImageHosts
 from manager.images.ready_images import (
     ATTEMPTS,
@@ -15,7 +16,6 @@ from manager.images.ready_images import (
     ReadyImages,
     awaited_image,
 )
-from manager.operations.credentials import seal_registry_auth
 from manager.store.memory import Memory
 from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.apps.records import AppOrigin, ProjectOrigin

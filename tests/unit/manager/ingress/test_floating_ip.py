@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.take_over import paused_work
+from manager.cluster_objects.ingress.floating_ip import FloatingService
 from manager.ingress.dns_check import dns_check
 from manager.ingress.floating_ip.refusals import check_cluster, check_reports
 from manager.ingress.floating_ip.service import (
@@ -24,7 +25,6 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.floating_ip import floating_ip_problems
 from manager.monitoring.problems.service_state import standing_of
-from manager.operations.ingress.floating_ip import FloatingService
 from manager.state import pauses
 from manager.state.view import floating_ip_of
 from manager.store.codec import encode

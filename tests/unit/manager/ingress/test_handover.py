@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from manager.cluster_objects.services import ServiceUpdate
 from manager.ingress.backends import routed_ports
 from manager.ingress.delivery import IngressDelivery
 from manager.ingress.domain_ownership import names_for_certificates
@@ -15,7 +16,6 @@ from manager.ingress.handover import holds_route
 from manager.ingress.handover_records import end_handovers
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import proxy_tasks
-from manager.operations.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind
 from shoal.model.api.apps.canaries import CanaryOptions

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.services.service_specs import with_force_update
+from manager.cluster_objects.services import ServiceUpdate
 from manager.monitoring.problems.ingress import unprotected_domains
-from manager.operations.services import ServiceUpdate
 from shoal.model.changes import Update
 from shoal.model.compose.domain_key import with_flag_domain
 from shoal.model.errors import ClusterError

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.changes import Update
 from shoal.model.ids import ServiceID
 from shoal.model.objects import UpdateStatus

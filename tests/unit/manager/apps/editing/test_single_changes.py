@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.states import TaskState
 from tests.unit.manager.api.control_loop import assigned, control_loop, report, until
 from tests.unit.manager.api.manager_api import manager_api

@@ -14,7 +14,7 @@ from manager.apps.desired_state.followed_tags import Fixed, followed_tags
 from manager.apps.history.edits_outside_files import edits_of, storing_edits
 from manager.apps.history.source_history import app_files
 from manager.apps.services.spec_entries import with_container
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.model.autoscaling.manual import scaled_by_hand
 from shoal.model.objects import TaskStatus
 from shoal.model.spec.service import ServiceSpec

@@ -10,7 +10,7 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.services.spec_entries import with_container
 from manager.automation.outdated_images.check import check_apps, saving
 from manager.automation.outdated_images.report import image_statuses
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.updates.rolled_back_images import KEPT_PER_TAG, rejecting
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.apps.updates import RolledBackImages

@@ -8,8 +8,8 @@ import pytest
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.history import history
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.cluster_objects.services import ServiceUpdate
 from manager.images.hosts import ImageHosts
-from manager.operations.services import ServiceUpdate
 from manager.store.codec import encode
 from shoal.model.apps.versions import AppVersion
 from shoal.model.errors import InvalidArgument, NotFound

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.apps.services.spec_entries import with_container
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.services import uptimes
 from manager.orchestration.services.one_shots import conversion
 from manager.orchestration.updates.journal_entries import entries_of

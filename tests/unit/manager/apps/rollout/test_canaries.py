@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.store import keys
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import acting_as

@@ -11,7 +11,7 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.history.releases import KEPT_VERSIONS
 from manager.apps.intents.kinds import ChangeValues
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.cli.apps.canary.decision import aborted
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.tasks.readiness import update_state
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.changes import Group, Update

@@ -9,10 +9,10 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.cluster_objects.services import ServiceUpdate
 from manager.dispatcher.assignments.builder import shared_assignments
 from manager.dispatcher.assignments.network_assignments import NetworkAssignments
 from manager.ingress.backends import routed_ports
-from manager.operations.services import ServiceUpdate
 from manager.state.serving import gets_requests
 from manager.store import keys
 from manager.store.codec import encode

@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.rollout.shell import Shell
+from manager.cluster_objects.credentials import registry_auth_of
 from manager.ingress.traefik_service import CAPABLE_LABEL, proxy_service
-from manager.operations.credentials import registry_auth_of
 from manager.store import keys
 from manager.store.codec import encode, encode_object
 from manager.store.kv import Put

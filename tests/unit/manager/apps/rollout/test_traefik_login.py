@@ -4,9 +4,9 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
+from manager.cluster_objects.credentials import registry_auth_of
+from manager.cluster_objects.ingress.settings import traefik_login
 from manager.ingress.traefik_service import proxy_service
-from manager.operations.credentials import registry_auth_of
-from manager.operations.ingress.settings import traefik_login
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus

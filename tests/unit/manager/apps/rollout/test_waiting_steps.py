@@ -9,7 +9,7 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.rollout.step import step
 from manager.apps.rollout.stored_steps import load
 from manager.apps.services.service_specs import with_force_update
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.versions import AppVersion

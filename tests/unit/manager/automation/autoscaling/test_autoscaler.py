@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from manager.api.engine.wire.services import service_json
 from manager.apps.api_views.scaling import scaling_status
 from manager.automation.autoscaling.autoscaler import Autoscaler
-from manager.operations.service_checks.autoscaled_services import shown_replicas
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.service_checks.autoscaled_services import shown_replicas
+from manager.cluster_objects.services import ServiceUpdate
 from manager.state.replicas import effective_replicas
 from manager.store.codec import encode
 from manager.store.keys import status_key

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.api_views.history import history
 from manager.backup.cluster_restore import separation
 from manager.backup.take_over import paused_work
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.state import pauses
 from manager.state.view import is_stopped
 from shoal.model.api.apps.canaries import CanaryOptions

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.backup.cluster_restore.anonymous_volumes import claim_missing
 from manager.backup.volumes.status import backup_status
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from manager.orchestration.scheduler.volume_nodes import lost_disk
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.audit import Caller, CallerKind

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import stopping
 from manager.backup.volumes.coming_specs import coming_view
-from manager.operations.services import ServiceUpdate
+from manager.cluster_objects.services import ServiceUpdate
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.deploys import DataRollbackRequest

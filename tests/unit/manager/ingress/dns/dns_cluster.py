@@ -7,12 +7,12 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from manager.cluster_objects.ingress.dns_zones import DnsZones
 from manager.ingress.dns.controller import DnsRecords
 from manager.ingress.dns.settings import Access
 from manager.ingress.dns.status import dns_status
 from manager.ingress.dns.zone_edits import RecordSet
 from manager.monitoring.problems.dns_records import dns_problems
-from manager.operations.ingress.dns_zones import DnsZones
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import DeleteRange, Put

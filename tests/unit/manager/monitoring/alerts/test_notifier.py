@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from manager.cluster_objects.operations import ClusterOperations
 from manager.daemon.wiring import Blueprint, ManagerParts
 from manager.monitoring.alerts.configuration import Configuration
 from manager.monitoring.alerts.local_copy import LocalCopy
@@ -23,7 +24,6 @@ from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.alerts.records import KEPT_RESOLVED
 from manager.monitoring.alerts.rules import Tracker, unknown_causes
 from manager.monitoring.alerts.status import alerts_status
-from manager.operations.operations import Operations
 from manager.orchestration.controller_runner import Context, Reconcile
 from manager.store import keys
 from manager.store.election import Candidate
@@ -124,7 +124,7 @@ class Lab:
         alerts = StartupAlerts(local, ME, lambda _: self.problems(), deliver, made.clock)
         await run_controller("startup alerts", made.kv, Memory(), lambda _: alerts.reconcile)
 
-    def _operations_of(self, node: NodeID) -> Operations:
+    def _operations_of(self, node: NodeID) -> ClusterOperations:
         made, blueprint = self.manager, Blueprint(controllers=())
         parts = ManagerParts(Candidate(node, ""), made.memory, made.sealer, made.env, blueprint)
         return parts.operations

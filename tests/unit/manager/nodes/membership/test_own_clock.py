@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from manager.cluster_objects.clock_reports import ClockReports
 from manager.nodes.membership import own_clock
-from manager.operations.clock_reports import ClockReports
 from shoal.cli.doctor import clock as doctor
 from shoal.cli.doctor.finding import CheckedHost
 from shoal.common.host.config import HostConfig

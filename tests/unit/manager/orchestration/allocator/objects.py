@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any
 
-from manager.operations.networks import canonical_network
-from manager.operations.service_checks.spec_defaults import canonical_service
+from manager.cluster_objects.networks import canonical_network
+from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from manager.orchestration.allocator import networks, ports, task_addresses, virtual_ips
 from manager.state.view import NetworkUse
 from manager.store.draft import Draft

@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.operations.services import ServiceUpdate, changed_service
+from manager.cluster_objects.services import ServiceUpdate, changed_service
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.objects import JobStatus
 from shoal.model.shoal_labels import JOB_SCHEDULE

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.api_views.app import service_status
-from manager.operations.services import ServiceUpdate, changed_service
+from manager.cluster_objects.services import ServiceUpdate, changed_service
 from manager.orchestration.services.cron_jobs import check_schedule
 from manager.orchestration.tasks.cron_schedules import next_run
 from manager.orchestration.tasks.readiness import readiness_of

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.engine.wire.tasks import task_json
-from manager.operations.list_filters import list_tasks
+from manager.cluster_objects.list_filters import list_tasks
 from manager.orchestration.slots.transitions import REPORT_TIME
 from manager.state.serving import count_tasks
 from shoal.common.engine_http.query import Filters

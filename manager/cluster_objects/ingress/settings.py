@@ -5,13 +5,13 @@ from collections.abc import Mapping
 from cryptography import x509
 from msgspec.structs import replace
 
+from manager.cluster_objects.ingress.recording import with_one_recording
+from manager.cluster_objects.services import Services, ServiceUpdate
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.ingress.front_proxies import changed_proxies, front_proxies
 from manager.ingress.port_conflicts import how_to_free, web_ports
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_service, proxy_spec
-from manager.operations.ingress.recording import with_one_recording
-from manager.operations.services import Services, ServiceUpdate
-from manager.operations.store_writer import StoreWriter
 from manager.state.keyed_changes import edit, put
 from manager.state.view import View
 from shoal.common.engine_http.callers import caller_is_limited

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from manager.audit.descriptions import Description, describe
 from manager.audit.stored_log import StoredLog
-from manager.operations.store_quota import StoreQuota
+from manager.cluster_objects.store_quota import StoreQuota
 from manager.state.data_locks import check_service_writes
 from manager.state.view import View
 from manager.store.commit import Commit, Outcome

@@ -6,12 +6,12 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.ingress.dns.outside import DnsOutside, access_of
 from manager.ingress.dns.settings import Access, check_address_url, parse_name
 from manager.ingress.dns.status import wish_for
 from manager.ingress.dns.zone_edits import OWNERS, is_within
 from manager.ingress.dns.zone_jobs import Preview, Test
-from manager.operations.store_writer import StoreWriter
 from manager.state.keyed_changes import delete, put
 from manager.state.pauses import DNS_ZONES, why_paused
 from manager.state.view import View

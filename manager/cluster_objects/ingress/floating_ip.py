@@ -5,6 +5,8 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.cluster_objects.services import new_service
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.ingress.floating_ip.refusals import check_cluster, check_reports
 from manager.ingress.floating_ip.reports import ask_nodes, await_release, nodes_to_ask
 from manager.ingress.floating_ip.service import (
@@ -15,8 +17,6 @@ from manager.ingress.floating_ip.service import (
 )
 from manager.ingress.floating_ip.status import obstacle
 from manager.ingress.traefik_service import has_node_label, is_chosen
-from manager.operations.services import new_service
-from manager.operations.store_writer import StoreWriter
 from manager.state.keyed_changes import delete, edit
 from manager.state.view import View, floating_ip_of
 from manager.store.commit import Commit

@@ -12,8 +12,8 @@ from datetime import datetime
 
 import msgspec
 
-from manager.operations.lookup import find_config, find_secret, visible_payloads
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.lookup import find_config, find_secret, visible_payloads
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.state.view import View
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory

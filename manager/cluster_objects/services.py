@@ -7,21 +7,28 @@ from functools import partial
 
 import msgspec
 
-from manager.ingress.domain_ownership import check_routes
-from manager.ingress.protection_checks import with_protection
-from manager.operations.credentials import read_header, registry_auth_of, seal_registry_auth
-from manager.operations.lookup import find_service
-from manager.operations.service_checks.autoscaled_services import (
+from manager.cluster_objects.credentials import (
+    read_header,
+    registry_auth_of,
+    seal_registry_auth,
+)
+from manager.cluster_objects.lookup import find_service
+from manager.cluster_objects.service_checks.autoscaled_services import (
     check_autoscaled,
     spec_from_client,
 )
-from manager.operations.service_checks.fixed_addresses import check_fixed_addresses
-from manager.operations.service_checks.references import check_references
-from manager.operations.service_checks.replicated_volumes import check_replicated_volumes
-from manager.operations.service_checks.service_names import random_name
-from manager.operations.service_checks.service_networks import resolve_networks
-from manager.operations.service_checks.spec_defaults import canonical_service, updated_endpoint
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.service_checks.fixed_addresses import check_fixed_addresses
+from manager.cluster_objects.service_checks.references import check_references
+from manager.cluster_objects.service_checks.replicated_volumes import check_replicated_volumes
+from manager.cluster_objects.service_checks.service_names import random_name
+from manager.cluster_objects.service_checks.service_networks import resolve_networks
+from manager.cluster_objects.service_checks.spec_defaults import (
+    canonical_service,
+    updated_endpoint,
+)
+from manager.cluster_objects.store_writer import StoreWriter
+from manager.ingress.domain_ownership import check_routes
+from manager.ingress.protection_checks import with_protection
 from manager.orchestration.services.cron_jobs import check_new_schedules, check_schedule
 from manager.orchestration.services.refresh_schedules import check_update_schedule
 from manager.orchestration.updates.journal_entries import journaled

@@ -1,6 +1,9 @@
 """The form in which specs are stored."""
 
-from manager.operations.service_checks.spec_defaults import canonical_service, updated_endpoint
+from manager.cluster_objects.service_checks.spec_defaults import (
+    canonical_service,
+    updated_endpoint,
+)
 from shoal.model.objects import Endpoint
 from shoal.model.spec.service import EndpointSpec, PortConfig, ServiceSpec
 

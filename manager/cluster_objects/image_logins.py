@@ -8,7 +8,7 @@ from functools import partial
 
 import msgspec
 
-from manager.operations.credentials import registry_auth_of
+from manager.cluster_objects.credentials import registry_auth_of
 from manager.state.source_grants import grants_of, held_grants
 from manager.state.view import View
 from manager.store.encryption import Sealer

@@ -6,12 +6,12 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.ingress.certificates.cluster_ca import new_ca
 from manager.ingress.certificates.inventory import CA_NAME, Inventory
 from manager.ingress.certificates.pem_bundle import Bundle, read_bundle
 from manager.ingress.certificates.schedule import next_try
 from manager.ingress.certificates.status import expiry_warning, statuses
-from manager.operations.store_writer import StoreWriter
 from manager.state.keyed_changes import insert, put
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory

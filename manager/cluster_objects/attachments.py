@@ -11,9 +11,9 @@ from hashlib import blake2b
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.operations.lookup import find_network
-from manager.operations.store_writer import StoreWriter
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.lookup import find_network
+from manager.cluster_objects.store_writer import StoreWriter
+from manager.cluster_objects.wait_until import wait_until
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Create, Delete, Group, Update

@@ -1,4 +1,4 @@
-"""A running manager's backup operations. Their code is imported on first use."""
+"""Takes and verifies backups for a running manager. That code is imported on first use."""
 
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from manager.operations.lookup import find_network
+from manager.cluster_objects.lookup import find_network
 from manager.state.view import View, ingress_of
 from shoal.model.defaults import endpoint_of, ingress_ports, is_host_port
 from shoal.model.errors import NotFound, PermissionDenied

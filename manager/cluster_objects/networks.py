@@ -10,9 +10,9 @@ from itertools import islice
 
 import msgspec
 
-from manager.operations.lookup import find_network, visible_networks
-from manager.operations.store_writer import StoreWriter
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.lookup import find_network, visible_networks
+from manager.cluster_objects.store_writer import StoreWriter
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.allocator import vni
 from manager.orchestration.allocator.pools import held_by_mesh, held_by_networks, held_by_nodes
 from manager.state.view import View, ingress_of

@@ -9,8 +9,8 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from manager.operations.lookup import find_node
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.lookup import find_node
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.state.app_policies.restarting_nodes import counts_as_ready, is_overdue
 from manager.state.view import View, is_returning
 from manager.store.memory import Memory

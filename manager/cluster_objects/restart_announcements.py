@@ -4,7 +4,7 @@ import asyncio
 
 import structlog
 
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.state.keyed_changes import put
 from manager.state.view import View, is_shutting_down
 from shoal.common.clock import Clock

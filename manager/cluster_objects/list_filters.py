@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
-from manager.operations.lookup import find_node, find_service, visible_payloads
+from manager.cluster_objects.lookup import find_node, find_service, visible_payloads
 from manager.state.serving import shown_desired_state
 from manager.state.view import View
 from shoal.common.engine_http.query import Filters

@@ -2,8 +2,8 @@
 
 from datetime import datetime
 
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.ingress.traefik_service import proxy_tasks
-from manager.operations.store_writer import StoreWriter
 from manager.state.replicas import closing, is_asleep, is_closed, rescaling
 from manager.state.view import View
 from shoal.common.clock import Clock

@@ -6,8 +6,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.operations.attachments import AttachmentRequest, Attachments
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.attachments import AttachmentRequest, Attachments
+from manager.cluster_objects.store_writer import StoreWriter
 from shoal.model.errors import (
     ClusterError,
     Conflict,

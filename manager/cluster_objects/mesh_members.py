@@ -2,7 +2,7 @@
 
 import asyncio
 
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.state.mesh import admission
 from manager.store.memory import Memory
 from shoal.common.clock import Clock

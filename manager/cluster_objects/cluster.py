@@ -17,7 +17,7 @@ from manager.ca.rotation_steps import (
     start_rotation,
 )
 from manager.ca.tokens import RandomBytes, new_token
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.state.ca_trust import outdated_nodes
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory

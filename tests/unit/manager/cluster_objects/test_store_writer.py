@@ -3,7 +3,7 @@ from typing import override
 
 import pytest
 
-from manager.operations.store_writer import StoreWriter
+from manager.cluster_objects.store_writer import StoreWriter
 from manager.store import kv
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.random_values import SystemIds

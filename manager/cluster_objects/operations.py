@@ -8,17 +8,17 @@ from msgspec import Struct
 
 from manager.audit.stored_log import StoredLog
 from manager.ca.tokens import RandomBytes
+from manager.cluster_objects.clock_reports import ClockReports
+from manager.cluster_objects.cluster import ClusterSettings
+from manager.cluster_objects.ingress.certificates import Certificates
+from manager.cluster_objects.ingress.settings import IngressSwitch
+from manager.cluster_objects.mesh_members import MeshMembers
+from manager.cluster_objects.networks import Networks
+from manager.cluster_objects.nodes import Nodes
+from manager.cluster_objects.secrets_and_configs import Payloads
+from manager.cluster_objects.services import Services
+from manager.cluster_objects.store_writer import StoreWriter, WriteChecks
 from manager.ingress.probes.service_probes import ProbeService
-from manager.operations.clock_reports import ClockReports
-from manager.operations.cluster import ClusterSettings
-from manager.operations.ingress.certificates import Certificates
-from manager.operations.ingress.settings import IngressSwitch
-from manager.operations.mesh_members import MeshMembers
-from manager.operations.networks import Networks
-from manager.operations.nodes import Nodes
-from manager.operations.secrets_and_configs import Payloads
-from manager.operations.services import Services
-from manager.operations.store_writer import StoreWriter, WriteChecks
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from manager.store.memory import Memory
@@ -54,7 +54,7 @@ class OperationTools(Struct, frozen=True, kw_only=True):
     probe_service: ProbeService
 
 
-class Operations:
+class ClusterOperations:
     """The cluster operations that this manager offers to users.
 
     Args:

@@ -1,6 +1,6 @@
 """Waits until a node's report shows that a volume is removed."""
 
-from manager.operations.wait_until import wait_until
+from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.store.memory import Memory
 from shoal.model.ids import NodeID

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from manager.operations.services import ServiceUpdate
-from manager.operations.store_quota import StoreQuota, growth_of
+from manager.cluster_objects.services import ServiceUpdate
+from manager.cluster_objects.store_quota import StoreQuota, growth_of
 from manager.store import kv
 from manager.store.memory import Memory
 from shoal.model.access.records import EndedSession
