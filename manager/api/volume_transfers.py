@@ -18,8 +18,8 @@ from manager.cluster_objects.lookup import find_node
 from manager.cluster_objects.volume_reports import await_removal_report
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.services.first_start_records import restoring
-from manager.state.app_operations import check_admitted
 from manager.state.keyed_changes import insert
+from manager.state.running_commands import check_admitted
 from manager.state.stop_times import stop_time
 from manager.volumes import moves as volume_moves
 from shoal.common.aio.late_imports import import_in_thread
@@ -30,7 +30,7 @@ from shoal.model.api.routes import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus, VolumeHold
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 
 if TYPE_CHECKING:
     from manager.backup.volume_restore.file_restore import FileRestore
@@ -96,7 +96,7 @@ class VolumeTransferHandlers:
             return call.json(HoldStatus(id="", stopped=False, waits_for=reboot))
 
         is_restore = request.stops_jobs and bool(request.target) and not request.source
-        kind = OperationKind.RESTORE if is_restore else OperationKind.MOVE
+        kind = CommandKind.RESTORE if is_restore else CommandKind.MOVE
         is_real_restore = is_restore and not call.flag("check")
         restore = await self._file_restore() if is_real_restore else None
         urls = await restore.urls_at_stake(request) if restore else {}

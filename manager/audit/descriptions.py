@@ -110,10 +110,10 @@ from shoal.model.releases import ClusterFormat
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.rollouts import (
-    AppOperations,
     AppRollout,
     RolloutCheck,
     RolloutTimers,
+    RunningCommands,
     VersionFailure,
 )
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
@@ -170,7 +170,7 @@ _NOT_LOGGED = (
     *(KnownDirectories, RepositorySizes, FormerRetentions),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState, RestoreCheck),
     *(ScheduledUpdates, RolledBackImages, RemovedImages),
-    *(RolloutOrder, KeptNetworks, AppOperations, NetworkNames),
+    *(RolloutOrder, KeptNetworks, RunningCommands, NetworkNames),
     *(GitBranch, GitLog, GitRiskIDs),
     *(ListeningPorts, JobHistory, VersionFailure),
     *(SpecJournal, RecreationProgress, RolloutTimers, FirstStarts, Migrations, AppRoutes),

@@ -36,10 +36,10 @@ from shoal.model.errors import NO_ROOM_CODE, ResourceExhausted, Unavailable, Uni
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
 from shoal.model.problems.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 from shoal.model.rollouts import (
-    AppOperations,
     AppRollout,
     RolloutCheck,
     RolloutTimers,
+    RunningCommands,
     VersionFailure,
 )
 
@@ -76,7 +76,7 @@ _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, FileImageEdits, VersionNote, WithheldSettings, DataWork),
     *(FirstStarts, Migrations, RolloutOrder, KeptNetworks, VersionFailure, RemovedImages),
-    AppOperations,
+    RunningCommands,
 )
 """Small records that backups, sign-out, updates and removals need. They are exempt."""
 

@@ -26,7 +26,7 @@ from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppOperations, AppRollout, VersionFailure
+from shoal.model.rollouts import AppRollout, RunningCommands, VersionFailure
 
 
 def has_autoscaling(view: View) -> bool:
@@ -131,7 +131,9 @@ def rollouts(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def has_orders(view: View) -> bool:
-    return any(own.order for record in view.all_keyed(AppOperations) for own in record.running)
+    return any(
+        own.order for record in view.all_keyed(RunningCommands) for own in record.running
+    )
 
 
 def continuation(m: ManagerParts, c: Context) -> Reconcile:
@@ -189,7 +191,7 @@ OF_COMMANDS: Controller[ManagerParts] = Controller(
     "unfinished commands",
     Scope.LEADER,
     continuation,
-    woken_by=(AppOperations,),
+    woken_by=(RunningCommands,),
     needed_if=has_orders,
     imports=("manager.apps.commands.continuation",),
 )
@@ -203,7 +205,7 @@ OF_UPDATES: Controller[ManagerParts] = Controller(
         SpecJournal,
         AppRollout,
         AppRestore,
-        AppOperations,
+        RunningCommands,
         ScheduledUpdates,
         Task,
     ),
@@ -220,7 +222,7 @@ OF_GIT: tuple[Controller[ManagerParts], ...] = (
         ManagerParts.build_git_sources,
         woken_by=(
             *(GitSource, GitBranch, ReviewApp, ReviewSettings, AppUser, PendingTakeOver),
-            *(AppRollout, AppRestore, AppOperations, Service, ServiceStop),
+            *(AppRollout, AppRestore, RunningCommands, Service, ServiceStop),
         ),
         batch_seconds=0.02,
         retry=Backoff(first=0.2, cap=5.0),

@@ -33,7 +33,7 @@ from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import Node, Service, StoredObject, Task
-from shoal.model.rollouts import AppOperations, AppRollout, RolloutTimers
+from shoal.model.rollouts import AppRollout, RolloutTimers, RunningCommands
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import Availability
 
@@ -100,7 +100,7 @@ class IngressDelivery:
                 return obj.uid, awaits_promotion(obj)
             case RolloutTimers() if obj.broken:
                 return obj.broken
-            case AppOperations():
+            case RunningCommands():
                 return started_services(obj) or None
             case SpecJournal() if self._view.keyed(AppRoutes, obj.id.split("/")[1]):
                 return obj.entries[-1].outcome

@@ -9,7 +9,7 @@ import re
 from http import HTTPStatus
 
 from manager.ingress.middlewares_and_services import Definitions
-from manager.state.app_operations import record_of
+from manager.state.running_commands import record_of
 from manager.state.serving import is_updating
 from manager.state.view import View, is_stopped
 from shoal.model.apps.versions import app_of
@@ -21,7 +21,7 @@ from shoal.model.ingress.delivery import (
 )
 from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppOperations, AppRollout, OperationKind
+from shoal.model.rollouts import AppRollout, CommandKind, RunningCommands
 
 _PAGE, _HEADERS, _LIMIT = "maintenance", "maintenance-headers", "maintenance-limit"
 _UNAVAILABLE = HTTPStatus.SERVICE_UNAVAILABLE.value
@@ -86,9 +86,9 @@ def _define_page(http: Definitions) -> None:
     }
 
 
-def started_services(record: AppOperations) -> tuple[str, ...]:
+def started_services(record: RunningCommands) -> tuple[str, ...]:
     """Return the names of the services that a running `shoal app start` is for."""
-    starts = (own for own in record.running if own.kind is OperationKind.START)
+    starts = (own for own in record.running if own.kind is CommandKind.START)
     return tuple(name for own in starts for name in own.services)
 
 

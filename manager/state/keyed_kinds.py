@@ -123,10 +123,10 @@ from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.rollouts import (
-    AppOperations,
     AppRollout,
     RolloutCheck,
     RolloutTimers,
+    RunningCommands,
     VersionFailure,
 )
 from shoal.model.services.dockerenv import AppDockerenv, ServiceDockerenv
@@ -206,7 +206,7 @@ KINDS = (
     Kind(FileImageEdits, Owner.APP, Lifetime.HISTORY),
     Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
-    Kind(AppOperations, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RunningCommands, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),

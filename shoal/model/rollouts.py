@@ -1,7 +1,7 @@
 """The stored rollout of an app: what is left to do of its newest deploy, and the result. Pure.
 
 The specs are in the app's version, so the record stays small enough to rewrite often.
-`AppOperations` lists it among the other commands that are changing the app.
+`RunningCommands` lists it among the other commands that are changing the app.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -374,7 +374,7 @@ class RolloutTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
         return any(own.restarts is not None for own in self.services.values())
 
 
-class OperationKind(StrEnum):
+class CommandKind(StrEnum):
     """A kind of command that changes an app. The value is its name in messages."""
 
     RELEASE = "deploy or rollback"
@@ -409,7 +409,7 @@ class LifecycleOrder(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     began_at: datetime
 
 
-class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+class AdmittedCommand(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """An admitted command. Services have their full names.
 
     Attributes:
@@ -422,15 +422,15 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     """
 
     uid: str
-    kind: OperationKind
+    kind: CommandKind
     services: tuple[str, ...] = ()
     left: tuple[str, ...] = ()
-    lost: Mapping[str, OperationKind] = {}
+    lost: Mapping[str, CommandKind] = {}
     order: LifecycleOrder | None = None
     beats: int = 0
 
 
-class AppOperations(KeyedObject, frozen=True, kw_only=True, gc=False):
+class RunningCommands(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The commands that are changing an app, oldest first. Keyed by the app.
 
     Attributes:
@@ -442,7 +442,7 @@ class AppOperations(KeyedObject, frozen=True, kw_only=True, gc=False):
     table = "app-operations"
 
     number: int = 0
-    running: tuple[Operation, ...] = ()
+    running: tuple[AdmittedCommand, ...] = ()
     working_urls: tuple[str, ...] = ()
     served_urls: tuple[str, ...] = ()
 

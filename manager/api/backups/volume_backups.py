@@ -31,8 +31,8 @@ from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.unused import unused_volumes
-from manager.state.app_operations import check_admitted
 from manager.state.app_policies.restores import check_of
+from manager.state.running_commands import check_admitted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
@@ -50,7 +50,7 @@ from shoal.model.changes import Group
 from shoal.model.cluster_backups import BackupSchedule
 from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
 from shoal.model.objects import Service
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -210,7 +210,7 @@ class VolumeBackupHandlers:
                 ).with_code(ErrorCode.NEEDS_ADMIN)
             check_destination(request.source.destination, request.source.credentials)
         await self._backend.read(call)
-        check_admitted(self._memory, call.parts["app"], OperationKind.RESTORE)
+        check_admitted(self._memory, call.parts["app"], CommandKind.RESTORE)
 
     async def _plan(self, app: str, request: RestoreRequest) -> restore_plan.Restoration:
         saved = await self._storages.saved(request.from_app or app, request.source)

@@ -12,8 +12,8 @@ from manager.apps.commands.stop import Stop
 from manager.apps.rollout.lifecycle.ownership import BEAT_SECONDS, Ownership
 from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.controller_runner import Context
-from manager.state.app_operations import operation_of, record_of
 from manager.state.keyed_changes import put
+from manager.state.running_commands import record_of, running_command
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
@@ -21,10 +21,10 @@ from shoal.model.api.apps.deploys import DeployEvent
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.rollouts import (
-    AppOperations,
+    AdmittedCommand,
+    CommandKind,
     LifecycleOrder,
-    Operation,
-    OperationKind,
+    RunningCommands,
 )
 
 _log = structlog.get_logger(__name__)
@@ -45,7 +45,7 @@ class Continuation:
     async def reconcile(self) -> float | None:
         now, before = awake_time(), self._seen_at
         self._seen_at = {}
-        for record in self._view.all_keyed(AppOperations):
+        for record in self._view.all_keyed(RunningCommands):
             for own in record.running:
                 if own.order is None:
                     continue
@@ -57,7 +57,7 @@ class Continuation:
                     self._context.jobs.start(own.uid, job)
         return BEAT_SECONDS if self._seen_at else None
 
-    async def _finish(self, app: str, silent: Operation, order: LifecycleOrder) -> None:
+    async def _finish(self, app: str, silent: AdmittedCommand, order: LifecycleOrder) -> None:
         uid = self._operations.ids.new()
 
         def adopting() -> list[Change]:
@@ -68,10 +68,10 @@ class Continuation:
             return [put(self._view, replace(record, running=running))] if is_silent else []
 
         await self._context.commit.write_decided("command continued", adopting)
-        if (own := operation_of(self._view, app, uid)) is None:
+        if (own := running_command(self._view, app, uid)) is None:
             return
         ownership = Ownership(self._operations, app, own, is_admitted=True)
-        if own.kind is OperationKind.REMOVAL or not own.left or self._may_be_outdated(order):
+        if own.kind is CommandKind.REMOVAL or not own.left or self._may_be_outdated(order):
             await ownership.end()
             return
         with acting_as(order.caller):
@@ -88,12 +88,12 @@ class Continuation:
         cluster = self._view.cluster()
         return bool(cluster and cluster.forced_at and cluster.forced_at > order.began_at)
 
-    def _work(self, app: str, kind: OperationKind, order: LifecycleOrder) -> Start | Stop:
+    def _work(self, app: str, kind: CommandKind, order: LifecycleOrder) -> Start | Stop:
         request = app, order.names, timedelta(seconds=order.timeout)
-        if kind is OperationKind.STOP:
+        if kind is CommandKind.STOP:
             return Stop(self._operations, self._clock, *request)
         scope = RestartScope(followers=frozenset(order.followers))
-        restarts = kind is OperationKind.RESTART
+        restarts = kind is CommandKind.RESTART
         return Start(self._operations, self._clock, *request, restarts=restarts, scope=scope)
 
 

@@ -26,7 +26,7 @@ from manager.apps.intents.kinds import Fix
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.values import restored_spec
 from manager.apps.rollout.following import Follower
-from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
+from manager.apps.rollout.lifecycle.ownership import Ownership, new_command, taken_over
 from manager.apps.rollout.lifecycle.start_writer import StartWriter
 from manager.apps.rollout.reporting.progress import POLL_SECONDS
 from manager.apps.rollout.spec_writer import SpecWriter
@@ -50,7 +50,7 @@ from shoal.model.changes import Update
 from shoal.model.errors import Conflict, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, OperationKind, Phase, StepState
+from shoal.model.rollouts import AppRollout, CommandKind, Phase, StepState
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.stored_causes import Why, parse_cause
@@ -110,11 +110,9 @@ class Fixes:
         """Unlike `shoal restart`, it also runs a job again."""
         services = self._services()
         self._check_deploy([own for own in services if running_canary(self._view, own)])
-        operations, kind = self._operations, OperationKind.RESTART
+        operations, kind = self._operations, CommandKind.RESTART
         names = {own.spec.name: short_name(own.spec) for own in services}
-        wanted = new_operation(
-            operations, self._clock, kind, names, names.values(), timedelta()
-        )
+        wanted = new_command(operations, self._clock, kind, names, names.values(), timedelta())
         specs = [self._changes.restart(service).spec for service in services]
         await operations.checks.admit([Update(service) for service in services])
         ownership = Ownership(operations, self._app, wanted)

@@ -15,8 +15,8 @@ from manager.apps.intents.update import UpdateChoice
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.cluster_objects.image_logins import login_of
 from manager.cluster_objects.operations import ClusterOperations
-from manager.state.app_operations import check_admitted, update_kind
 from manager.state.keyed_changes import edit
+from manager.state.running_commands import check_admitted, update_kind
 from manager.state.view import View
 from manager.store.tables import tables_of
 from shoal.common.aio.concurrent import run_all

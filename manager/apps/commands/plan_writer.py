@@ -31,10 +31,10 @@ from manager.apps.rollout.spec_writer import scaling
 from manager.cluster_objects.operations import ClusterOperations
 from manager.cluster_objects.store_writer import ATTEMPTS
 from manager.orchestration.services.first_start_records import entering
-from manager.state.app_operations import check_admitted
 from manager.state.data_locks import check_unlocked
 from manager.state.keyed_changes import insert
 from manager.state.keyed_kinds import PLAN_INPUTS, records_of
+from manager.state.running_commands import check_admitted
 from manager.state.view import View
 from manager.store.codec import encode_object
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -110,7 +110,7 @@ class PlanWriter:
         if target.intent.is_from_git:
             check_wanted(self._memory, target.app.name, target.intent.request_id)
         if not isinstance(target.intent, Scale):
-            check_admitted(self._memory, target.app.name, target.operation)
+            check_admitted(self._memory, target.app.name, target.command_kind)
         if not target.intent.swap:
             check_unlocked(self._memory, target.app.name)
         if isinstance(target.intent, UpdateImages):
@@ -141,7 +141,7 @@ class PlanWriter:
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
             wanted = replace(wanted, timeout=patience)
             changes += recording(
-                self._operations, wanted, plan, target.operation, is_new_version=is_new
+                self._operations, wanted, plan, target.command_kind, is_new_version=is_new
             )
             changes += moving_routes(self._operations, target, plan)
             changes += adding_backends(self._memory, target, plan)

@@ -32,9 +32,9 @@ from manager.cluster_objects.networks import users_of
 from manager.cluster_objects.operations import ClusterOperations
 from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.tasks.slots import stopping, unreachable
-from manager.state.app_operations import check_admitted
 from manager.state.keyed_changes import delete
 from manager.state.keyed_kinds import Lifetime, Owner, kinds_of, records_of
+from manager.state.running_commands import check_admitted
 from manager.state.stop_times import stop_time
 from manager.state.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
@@ -51,7 +51,7 @@ from shoal.model.errors import Conflict, NotFound
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 from shoal.model.services.dockerenv import AppDockerenv
 
 STOP_SECONDS = 30.0
@@ -89,7 +89,7 @@ class AppRemover:
     async def plan(self) -> AppRemoval:
         """Return what would be removed. Raises if the caller may not remove all of it."""
         await self._operations.barrier.wait()
-        check_admitted(self._memory, self._app, OperationKind.REMOVAL)
+        check_admitted(self._memory, self._app, CommandKind.REMOVAL)
         volumes = AppVolumes(self._memory, self._app)
         removal = await self._plan_objects(volumes)
         if self._nodes is not None:

@@ -20,7 +20,7 @@ from manager.apps.plan.order.planning import update_downtime
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.first_starts import not_ready, overdue_failures
 from manager.apps.rollout.lifecycle.ending import Ending, unanswered
-from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
+from manager.apps.rollout.lifecycle.ownership import Ownership, new_command, taken_over
 from manager.apps.rollout.lifecycle.start_writer import StartWriter
 from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.reporting.progress import (
@@ -39,9 +39,9 @@ from manager.cluster_objects.operations import ClusterOperations
 from manager.cluster_objects.store_writer import needs_admin
 from manager.orchestration.tasks.readiness import readiness_of, update_state
 from manager.orchestration.tasks.update_rules import ROLLBACK_STATES
-from manager.state.app_operations import check_admitted
 from manager.state.app_policies.role_table import command_for
 from manager.state.replicas import is_asleep
+from manager.state.running_commands import check_admitted
 from manager.state.view import View, is_stopped
 from manager.store.tables import tables_of
 from shoal.common.aio.waiting import wait_for_event
@@ -54,7 +54,7 @@ from shoal.model.defaults import is_job, replicas_of
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import OperationKind, Phase, StepState
+from shoal.model.rollouts import CommandKind, Phase, StepState
 from shoal.model.sidecars import owner_names
 
 _NAMED = 5
@@ -89,11 +89,11 @@ class Start:
         self._names = names
         self._timeout = timeout
         self._scope = scope
-        self._kind = kind = OperationKind.RESTART if restarts else OperationKind.START
+        self._kind = kind = CommandKind.RESTART if restarts else CommandKind.START
         needed = _with_dependencies(
             view, app, named_services(view, app, names), scope.followers
         )
-        wanted = new_operation(operations, clock, kind, needed, names, timeout, scope.followers)
+        wanted = new_command(operations, clock, kind, needed, names, timeout, scope.followers)
         self._plan(Ownership(operations, app, wanted))
         self._watcher = Watcher(view, replace(FOLLOW, timeout=timeout))
         self._overdue: tuple[ServiceFailure, ...] = ()
@@ -102,7 +102,7 @@ class Start:
 
     def _plan(self, ownership: Ownership) -> None:
         operations, view, app, names = self._operations, self._memory, self._app, self._names
-        restarts, followers = self._kind is OperationKind.RESTART, self._scope.followers
+        restarts, followers = self._kind is CommandKind.RESTART, self._scope.followers
         named = named_services(view, app, names)
         self._named = tuple(named.values())
         needed = _with_dependencies(view, app, named, followers)
@@ -162,7 +162,7 @@ class Start:
         error, ownership = "", continued or self._ownership
         try:
             async with ownership.held():
-                if self._kind is OperationKind.RESTART:
+                if self._kind is CommandKind.RESTART:
                     await ownership.note_urls()
                 self._plan(ownership)  # an earlier command may have written until now
                 await self._carry_out(ProgressLines(send))
@@ -200,14 +200,14 @@ class Start:
         )
         return name in self._ownership.lost or is_changed or not is_own
 
-    def _undone(self) -> dict[str, OperationKind]:
+    def _undone(self) -> dict[str, CommandKind]:
         """Return the services that a later command has taken before their start, or stops."""
         own = self._ownership
         return {
             name: kind
             for name, kind in own.lost.items()
             if name in self._steps
-            if kind in (OperationKind.STOP, OperationKind.REMOVAL)
+            if kind in (CommandKind.STOP, CommandKind.REMOVAL)
             or (self._steps[name].action is not Action.KEEP and own.is_left(name))
         }
 
@@ -273,7 +273,7 @@ class Start:
         if self._named and all(replicas_of(service.spec) == 0 for service in self._named):
             name = short_name(self._named[0].spec)
             return f"has 0 replicas. To run {name}, use `shoal scale {self._app}/{name}=1`"
-        if self._kind is OperationKind.START:
+        if self._kind is CommandKind.START:
             return "is not stopped"
         if (job := next((s.spec for s in self._named if is_job(s.spec)), None)) is None:
             return "has nothing to restart"

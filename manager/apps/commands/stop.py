@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.apps.api_views.app import app_status
 from manager.apps.api_views.canaries import ended_hold_notices
 from manager.apps.intents.selection import dependencies, named_services
-from manager.apps.rollout.lifecycle.ownership import Ownership, new_operation, taken_over
+from manager.apps.rollout.lifecycle.ownership import Ownership, new_command, taken_over
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
 from manager.apps.verdict.waits import QUIET, wait_for_stop
@@ -17,10 +17,10 @@ from manager.cluster_objects.operations import ClusterOperations
 from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.services.cron_jobs import run_start
 from manager.orchestration.tasks.slots import unreachable
-from manager.state.app_operations import check_admitted
 from manager.state.app_policies.restores import running_restore
 from manager.state.kept_networks import is_kept_in_vain
 from manager.state.keyed_changes import delete
+from manager.state.running_commands import check_admitted
 from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time
@@ -36,7 +36,7 @@ from shoal.model.defaults import is_periodic
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 
 _NAMED = 5
 _LOOK_SECONDS = KEEP_ALIVE_SECONDS / 4
@@ -61,9 +61,9 @@ class Stop:
         self._app = app
         self._is_whole_app = not names
         self._timeout = timeout
-        self._kind = OperationKind.REMOVAL if removes else OperationKind.STOP
+        self._kind = CommandKind.REMOVAL if removes else CommandKind.STOP
         self._services = named_services(self._memory, app, names)
-        wanted = new_operation(operations, clock, self._kind, self._services, names, timeout)
+        wanted = new_command(operations, clock, self._kind, self._services, names, timeout)
         self._ownership = Ownership(operations, app, wanted)
         self._waiting = dict(self._services)
         self._deadlines: dict[str, float] = {}
@@ -112,7 +112,7 @@ class Stop:
         await send(DeployEvent(verdict=verdict))
 
     async def _carry_out(self, send: Send) -> None:
-        if self._kind is OperationKind.STOP:
+        if self._kind is CommandKind.STOP:
             await self._ownership.note_urls()
         await self._include_created()
         while self._waiting or self._deadlines:

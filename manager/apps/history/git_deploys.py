@@ -1,14 +1,14 @@
 """How a deploy from git differs from a user's: when it waits, and what it may do. Pure."""
 
 from manager.apps.history.versions import followed_version, running_rollout
-from manager.state.app_operations import Activity, obstacle_to
+from manager.state.running_commands import Activity, obstacle_to
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.api.problems import OF_GIT
 from shoal.model.errors import Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 
 HIDDEN = "hidden from viewers, because it is a deploy from git"
 """What viewers get in place of the reason and the output of a failed deploy from git.
@@ -56,7 +56,7 @@ def obstacle(view: View, branch: GitBranch) -> str:
     app = branch.app
     if is_removed(view, branch):
         return f"{app} was removed: `{branch.command('sync')}` deploys it again"
-    activity = obstacle_to(view, app, OperationKind.FROM_GIT)
+    activity = obstacle_to(view, app, CommandKind.FROM_GIT)
     if activity is Activity.DEPLOYING_CANARY and (rollout := running_rollout(view, app)):
         return (
             f"version {rollout.app_version} of {app} is held as a canary or preview: the commit"

@@ -9,8 +9,8 @@ from manager.apps.history.releases import Specs
 from manager.apps.history.source_history import Sources
 from manager.apps.intents.kinds import Deploy, Edit, Fix, Intent, Rollback, Scale, UpdateImages
 from manager.apps.services.shared_objects import Payloads
-from manager.state.app_operations import update_kind
-from shoal.model.rollouts import OperationKind
+from manager.state.running_commands import update_kind
+from shoal.model.rollouts import CommandKind
 
 
 class Prepared(Struct, frozen=True):
@@ -118,10 +118,10 @@ class Target(Struct, frozen=True, kw_only=True):
         return not (self.amends or self.intent.is_from_git)
 
     @property
-    def operation(self) -> OperationKind:
+    def command_kind(self) -> CommandKind:
         """The column of the table that admits it."""
         if isinstance(self.intent, UpdateImages):
             return update_kind(is_scheduled=self.intent.is_scheduled)
         if self.intent.is_from_git:
-            return OperationKind.FROM_GIT
-        return OperationKind.AMENDMENT if self.amends else OperationKind.RELEASE
+            return CommandKind.FROM_GIT
+        return CommandKind.AMENDMENT if self.amends else CommandKind.RELEASE

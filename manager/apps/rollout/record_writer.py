@@ -18,11 +18,11 @@ from manager.apps.rollout.service_stops import deploy_fills_slots, starting_agai
 from manager.apps.rollout.spec_writer import SpecWriter
 from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.updates.journal_entries import journaled
-from manager.state.app_operations import operation_of
 from manager.state.app_policies.role_table import left_to_admin
 from manager.state.caller_rights import lost_rights
 from manager.state.data_locks import awaited_work
 from manager.state.keyed_changes import delete, put
+from manager.state.running_commands import running_command
 from manager.state.view import View, is_stopped
 from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -33,7 +33,7 @@ from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, Unavailable
 from shoal.model.objects import KeyedObject, Service
-from shoal.model.rollouts import AppOperations, AppRollout, Phase, RolloutCheck, RolloutTimers
+from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutTimers, RunningCommands
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -82,7 +82,7 @@ class RecordWriter(SpecWriter):
             self._stopped.update(work.stopped)  # `DataStage` ends it at a safe point
         elif reason := lost_rights(self._memory, self._rollout):
             raise Conflict(reason)
-        own = operation_of(self._memory, self._app, self._rollout.uid)
+        own = running_command(self._memory, self._app, self._rollout.uid)
         for service in self._memory.services_of_app(self._app):
             name = service.spec.name  # a restore stops a job without being its owner
             is_lost = name not in self._stopped or (own is not None and name in own.lost)
@@ -145,7 +145,7 @@ class RecordWriter(SpecWriter):
     @override
     def _guarded(self, group: Group) -> Group:
         guards = (*group.unchanged_objects, self._version_id, self._rollout.id)
-        return replace(group, unchanged_objects=(*guards, AppOperations.id_for(self._app)))
+        return replace(group, unchanged_objects=(*guards, RunningCommands.id_for(self._app)))
 
     async def save(
         self,

@@ -19,11 +19,11 @@ from manager.cluster_objects.store_writer import needs_admin
 from manager.ingress.handover import app_routes, orphans_of
 from manager.ingress.handover_records import handing_over
 from manager.ingress.traefik_service import proxy_service
-from manager.state.app_operations import admitting_rollout, owed_stops
 from manager.state.caller_rights import account_of, lost_rights
 from manager.state.data_locks import awaited_work, broken_swap
 from manager.state.keyed_changes import delete, insert, put
 from manager.state.name_owners import project_names
+from manager.state.running_commands import admitting_rollout, owed_stops
 from manager.state.view import View, is_stopped
 from shoal.model.access.audit import Caller
 from shoal.model.apps.backup_or_restore import DataWork, Stage
@@ -32,7 +32,7 @@ from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.changes import Change, Update
 from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.routes import certificate_names
-from shoal.model.rollouts import AppRollout, OperationKind, StoredStep
+from shoal.model.rollouts import AppRollout, CommandKind, StoredStep
 
 _KEPT_REQUESTS = 10
 
@@ -122,7 +122,7 @@ def recording(
     operations: ClusterOperations,
     wanted: AppRollout,
     plan: DeployPlan,
-    kind: OperationKind,
+    kind: CommandKind,
     *,
     is_new_version: bool,
 ) -> tuple[Change, ...]:
@@ -147,7 +147,7 @@ def recording(
 
 
 def _beginning(
-    view: View, rollout: AppRollout, plan: DeployPlan, kind: OperationKind
+    view: View, rollout: AppRollout, plan: DeployPlan, kind: CommandKind
 ) -> tuple[Change, ...]:
     admission = admitting_rollout(view, rollout, kind)
     return admission, *_awaiting(view, rollout, plan.work), *_ordering(view, rollout, plan)

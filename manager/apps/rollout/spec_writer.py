@@ -76,7 +76,7 @@ class SpecWriter:
         }
 
     def check_current(self) -> None:
-        """Raise `Conflict` if a later command has taken over. Only an operation can tell."""
+        """Raise `Conflict` if a later command has taken over. Only `Ownership` can tell."""
 
     def _refreshed(self, step: ServiceStep) -> ServiceSpec:
         return refreshed(self._memory, step, {}).spec

@@ -11,9 +11,9 @@ from manager.apps.history.releases import is_of_settings
 from manager.apps.history.versions import followed_version
 from manager.orchestration.services.refresh_schedules import AT_ONCE, refresh_due, retry_due
 from manager.orchestration.tasks.readiness import is_app_updating
-from manager.state.app_operations import obstacle_to
 from manager.state.keyed_changes import put
 from manager.state.pauses import SCHEDULED_UPDATES
+from manager.state.running_commands import obstacle_to
 from manager.state.view import View
 from shoal.model.apps.updates import (
     ScheduledService,
@@ -24,7 +24,7 @@ from shoal.model.apps.updates import (
 from shoal.model.apps.versions import SCHEDULED_UPDATE, VersionState, app_of
 from shoal.model.changes import Decision, Delete, Group, Update
 from shoal.model.ids import IdSource
-from shoal.model.rollouts import AppRollout, OperationKind
+from shoal.model.rollouts import AppRollout, CommandKind
 from shoal.model.shoal_labels import UPDATE_SCHEDULE
 
 TRIES = 5
@@ -52,7 +52,7 @@ def decide(view: View, now: datetime, ids: IdSource) -> Decision:
 
 
 def must_wait(view: View, app: str) -> bool:
-    obstacle = obstacle_to(view, app, OperationKind.SCHEDULED_UPDATE)
+    obstacle = obstacle_to(view, app, CommandKind.SCHEDULED_UPDATE)
     return obstacle is not None or is_app_updating(view, app)
 
 

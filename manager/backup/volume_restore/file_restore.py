@@ -25,9 +25,9 @@ from manager.cluster_objects.lookup import find_node
 from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.app_operations import admitting_restore, obstacle_to
 from manager.state.app_policies.restores import check_of
 from manager.state.keyed_changes import put
+from manager.state.running_commands import admitting_restore, obstacle_to
 from manager.state.view import View
 from manager.store.draft import Draft
 from manager.volumes.moves import places_of, stopped_hold
@@ -39,7 +39,7 @@ from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Change, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node
-from shoal.model.rollouts import OperationKind, OwedUrls
+from shoal.model.rollouts import CommandKind, OwedUrls
 
 Plans = Mapping[str, Restoration]
 """What each app does once the volume has its new data."""
@@ -94,7 +94,7 @@ class FileRestore:
         return tuple(
             change
             for app, plan in plans.items()
-            if obstacle_to(after, app, OperationKind.RESTORE) is None
+            if obstacle_to(after, app, CommandKind.RESTORE) is None
             for change in _starting(after, hold.name, app, plan, now, hold.created_at)
         )
 
@@ -172,6 +172,6 @@ def _starting(
         if should_run(view, service) and readiness_of(view, service).coming
     )
     check = replace(check, is_partial=True, servers=tuple(sorted({*check.servers, *waiting})))
-    admission = admitting_restore(view, app, restore.run, OperationKind.RESTORE)
+    admission = admitting_restore(view, app, restore.run, CommandKind.RESTORE)
     names, stops = stopping_dependents(view, restore, check, now) if held else ((), ())
     return put(view, restore), put(view, replace(check, held_back=names)), admission, *stops

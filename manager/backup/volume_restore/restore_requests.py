@@ -12,12 +12,12 @@ from manager.backup.volume_restore.holds import holds_of
 from manager.backup.volume_restore.restore_plan import Restoration, aftermath
 from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.app_operations import admitting_restore, check_admitted
 from manager.state.app_policies.restores import check_of
 from manager.state.app_policies.roles import Kind, role
 from manager.state.app_policies.service_data import ran_before_restore
 from manager.state.data_locks import awaited_work, broken_swap, check_no_swap
 from manager.state.keyed_changes import put
+from manager.state.running_commands import admitting_restore, check_admitted
 from manager.state.view import View
 from manager.volumes.moves import new_hold
 from shoal.common.engine_http.callers import caller_is_limited
@@ -35,13 +35,13 @@ from shoal.model.backups.volume_backups import AppRestore, RestoredVolume
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.objects import Service
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 from shoal.model.stored_causes import Why, parse_cause
 
 
 def check_idle(view: View, app: str) -> None:
     """Raise if a backup, or the restore of a command that also deploys, cannot begin now."""
-    check_admitted(view, app, OperationKind.RELEASE)
+    check_admitted(view, app, CommandKind.RELEASE)
     if (restore := view.keyed(AppRestore, app)) is not None:
         restore.check_ended()
 
@@ -83,7 +83,7 @@ def start_restore(
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
         restore = replace(restore, destination=source.destination, sealed=sealed)
     # A recovery gives an app its data on a new node, whatever deploy the backup has caught.
-    kind = OperationKind.MOVE if restoration.clients is None else OperationKind.RESTORE
+    kind = CommandKind.MOVE if restoration.clients is None else CommandKind.RESTORE
     admission = admitting_restore(view, app, restore.run, kind)
     changes = (put(view, restore), admission, *requesting(view, restore, request))
     if restoration.clients is not None:

@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from math import inf
 
-from manager.state.app_operations import activities
+from manager.state.running_commands import activities
 from shoal.common.aio.concurrent import alongside
 from shoal.model.apps.risks import RiskKind
 from shoal.model.cluster_backups import Credentials, Destination, ScheduleRequest, ScheduleSpec

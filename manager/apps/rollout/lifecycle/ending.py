@@ -10,7 +10,7 @@ from manager.apps.rollout.response_check import silent_services
 from manager.apps.verdict.waits import QUIET
 from manager.cluster_objects.operations import ClusterOperations
 from manager.orchestration.tasks.readiness import readiness_of
-from manager.state.app_operations import record_of
+from manager.state.running_commands import record_of
 from manager.state.view import View
 from shoal.common.aio.concurrent import first_error
 from shoal.common.aio.uninterrupted import uninterrupted

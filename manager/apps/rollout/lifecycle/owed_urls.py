@@ -1,19 +1,19 @@
 """Tells which URLs a command must leave working, because they worked before. Pure.
 
 A command that takes services away or replaces their data notes the working URLs in the app's
-`AppOperations`. They are owed until a command finds them working, or a rollout inherits them.
+`RunningCommands`. They are owed until a command finds them working, or a rollout inherits them.
 """
 
 from msgspec.structs import replace
 
-from manager.state.app_operations import activities, record_of
 from manager.state.keyed_changes import put
+from manager.state.running_commands import activities, record_of
 from manager.state.view import View, is_stopped
 from shoal.model.changes import Change
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppOperations, AppRollout, OwedUrls
+from shoal.model.rollouts import AppRollout, OwedUrls, RunningCommands
 
 
 def is_alone(view: View, app: str, uid: str) -> bool:
@@ -90,5 +90,5 @@ def forgetting_urls(view: View, app: str, uid: str, checked: OwedUrls) -> tuple[
     return _storing(view, replace(record, working_urls=(), served_urls=()))
 
 
-def _storing(view: View, record: AppOperations) -> tuple[Change, ...]:
+def _storing(view: View, record: RunningCommands) -> tuple[Change, ...]:
     return (put(view, record),) if record != record_of(view, record.app) else ()

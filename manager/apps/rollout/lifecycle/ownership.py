@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from manager.apps.rollout.lifecycle.owed_urls import noting_urls
 from manager.apps.rollout.working_urls import working_now
 from manager.cluster_objects.operations import ClusterOperations
-from manager.state.app_operations import MAX_OPERATIONS, admitted, operation_of, record_of
 from manager.state.caller_rights import account_of, lost_access
 from manager.state.keyed_changes import put
+from manager.state.running_commands import MAX_COMMANDS, admitted, record_of, running_command
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
@@ -20,25 +20,25 @@ from shoal.common.engine_http.callers import current_caller
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.rollouts import (
-    AppOperations,
+    AdmittedCommand,
+    CommandKind,
     LifecycleOrder,
-    Operation,
-    OperationKind,
+    RunningCommands,
 )
 
 BEAT_SECONDS = 4.0
 
 
-def new_operation(
+def new_command(
     operations: ClusterOperations,
     clock: Clock,
-    kind: OperationKind,
+    kind: CommandKind,
     services: Iterable[str],
     names: Iterable[str],
     timeout: timedelta,
     followers: Iterable[str] = (),
-) -> Operation:
-    """Return the current caller's operation on `services`, for a request with these `names`."""
+) -> AdmittedCommand:
+    """Return the current caller's command for `services`, whose request has these `names`."""
     caller, own = current_caller(), tuple(services)
     order = LifecycleOrder(
         names=tuple(names),
@@ -48,7 +48,9 @@ def new_operation(
         account=account_of(operations.memory, caller),
         began_at=clock.now(),
     )
-    return Operation(uid=operations.ids.new(), kind=kind, services=own, left=own, order=order)
+    return AdmittedCommand(
+        uid=operations.ids.new(), kind=kind, services=own, left=own, order=order
+    )
 
 
 class Ownership:
@@ -58,7 +60,7 @@ class Ownership:
         self,
         operations: ClusterOperations,
         app: str,
-        wanted: Operation,
+        wanted: AdmittedCommand,
         *,
         is_admitted: bool = False,
     ) -> None:
@@ -85,7 +87,7 @@ class Ownership:
         await self.end()
 
     def _admission(self) -> Group:
-        if operation_of(self._view, self._app, self._seen.uid) is not None:
+        if running_command(self._view, self._app, self._seen.uid) is not None:
             return Group(())
         return self._storing(admitted(self._view, self._app, self._seen))
 
@@ -99,7 +101,7 @@ class Ownership:
         with suppress(Unavailable):  # the leader finds nothing left to do, and ends it
             await self._edit(lambda _: [])
 
-    async def _edit(self, change: Callable[[Operation], list[Operation]]) -> None:
+    async def _edit(self, change: Callable[[AdmittedCommand], list[AdmittedCommand]]) -> None:
         def decide() -> Group:
             record, uid = record_of(self._view, self._app), self._seen.uid
             running = tuple(
@@ -121,15 +123,15 @@ class Ownership:
 
         await self._write(decide)
 
-    def _storing(self, record: AppOperations) -> Group:
+    def _storing(self, record: RunningCommands) -> Group:
         is_new = record != record_of(self._view, self._app)
         return Group((put(self._view, record),) if is_new else (), "command noted")
 
     def check_current(self) -> None:
         """Raise `Conflict` if the command may write nothing any more."""
         view, app = self._view, self._app
-        if (own := operation_of(view, app, self._seen.uid)) is None:
-            if view.keyed(AppOperations, app) is None:
+        if (own := running_command(view, app, self._seen.uid)) is None:
+            if view.keyed(RunningCommands, app) is None:
                 raise Conflict(f"app {app} was removed")
             raise Conflict("its manager did not respond for a while, so the leader finishes it")
         self._seen = own
@@ -141,7 +143,7 @@ class Ownership:
         return self._seen.uid
 
     @property
-    def lost(self) -> Mapping[str, OperationKind]:
+    def lost(self) -> Mapping[str, CommandKind]:
         """The services that later commands had taken over at the last `check_current`."""
         return self._seen.lost
 
@@ -154,7 +156,7 @@ class Ownership:
     async def extend(self, names: Sequence[str]) -> None:
         """Own these services too, unless a later command has been admitted."""
 
-        def extended(own: Operation) -> list[Operation]:
+        def extended(own: AdmittedCommand) -> list[AdmittedCommand]:
             if not self.is_last:
                 return [own]
             services = tuple(dict.fromkeys((*own.services, *names)))
@@ -190,7 +192,7 @@ class Ownership:
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         """Many commands may share the record. Try again as long as the others get through."""
-        for tries_left in reversed(range(MAX_OPERATIONS)):
+        for tries_left in reversed(range(MAX_COMMANDS)):
             before = record_of(self._view, self._app).guard
             try:
                 await uninterrupted(self._writer.write(lambda: (decide(), None)))
@@ -201,7 +203,7 @@ class Ownership:
                 return
 
 
-def taken_over(names: Mapping[str, OperationKind]) -> str:
+def taken_over(names: Mapping[str, CommandKind]) -> str:
     """Say that a service, by its name in the project, belongs to a later command."""
     name = min(names)
     return f"service {name} is left to a later {names[name]}"

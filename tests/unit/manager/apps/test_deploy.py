@@ -9,7 +9,7 @@ from manager.cluster_objects.credentials import registry_auth_of
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.rollouts import AppOperations, AppRollout, RolloutCheck
+from shoal.model.rollouts import AppRollout, RolloutCheck, RunningCommands
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
@@ -37,7 +37,7 @@ async def test_repeated_deploy_writes_only_its_rollout(shop: AppCluster) -> None
     assert (again.succeeded, again.changed) == (True, False)
     assert again.summary == "No changes: shop is at version 1"
     assert (written, shop.memory.revision) == (
-        {AppOperations, AppRollout, RolloutCheck},
+        {RunningCommands, AppRollout, RolloutCheck},
         revision + 2,
     )
 

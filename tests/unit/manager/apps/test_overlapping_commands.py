@@ -5,35 +5,35 @@ from pathlib import Path
 
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
-from manager.state.app_operations import TABLE, Rule, record_of
+from manager.state.running_commands import TABLE, Rule, record_of
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.api.apps.services import ServiceChange
 from shoal.model.ingress.routes import urls_of
-from shoal.model.rollouts import OperationKind
+from shoal.model.rollouts import CommandKind
 from tests.polling import until
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
 from tests.unit.manager.apps.rollout.test_server_errors import serve, site
 from tests.unit.manager.apps.test_stop_and_start import restart, scale, start, states, stop
 
 DESIGN = Path(__file__).parents[4] / "docs/design/rollouts.md"
-AUTOMATIC = {OperationKind.FROM_GIT, OperationKind.SCHEDULED_UPDATE}
+AUTOMATIC = {CommandKind.FROM_GIT, CommandKind.SCHEDULED_UPDATE}
 COLUMNS = {
-    "deploy, rollback": [OperationKind.RELEASE],
-    "setting, edit": [OperationKind.AMENDMENT],
-    "update": [OperationKind.UPDATE],
-    "start, restart": [OperationKind.START, OperationKind.RESTART],
-    "stop": [OperationKind.STOP],
-    "rm": [OperationKind.REMOVAL],
-    "restore of the app or a volume": [OperationKind.RESTORE],
-    "volume move": [OperationKind.MOVE],
-    "deploy from git": [OperationKind.FROM_GIT],
-    "scheduled update": [OperationKind.SCHEDULED_UPDATE],
+    "deploy, rollback": [CommandKind.RELEASE],
+    "setting, edit": [CommandKind.AMENDMENT],
+    "update": [CommandKind.UPDATE],
+    "start, restart": [CommandKind.START, CommandKind.RESTART],
+    "stop": [CommandKind.STOP],
+    "rm": [CommandKind.REMOVAL],
+    "restore of the app or a volume": [CommandKind.RESTORE],
+    "volume move": [CommandKind.MOVE],
+    "deploy from git": [CommandKind.FROM_GIT],
+    "scheduled update": [CommandKind.SCHEDULED_UPDATE],
 }
 
 
 def test_design_page_prints_the_table_of_admission() -> None:
     page = DESIGN.read_text()
-    assert {kind for kinds in COLUMNS.values() for kind in kinds} == set(OperationKind)
+    assert {kind for kinds in COLUMNS.values() for kind in kinds} == set(CommandKind)
     assert f"| The app is being | {' | '.join(COLUMNS)} |" in page
     for activity, row in TABLE.items():
         cells = []

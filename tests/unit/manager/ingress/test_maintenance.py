@@ -11,16 +11,16 @@ from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.changes import Event
 from shoal.model.ingress.delivery import ROUTING_ID, Routing
 from shoal.model.objects import Service, UpdateProgress
-from shoal.model.rollouts import AppOperations, Operation, OperationKind
+from shoal.model.rollouts import AdmittedCommand, CommandKind, RunningCommands
 from tests.builders import at, make_task
 from tests.unit.manager.ingress.apps import Apps, labelled
 from tests.unit.manager.monitoring.problems.test_release_problems import rollout
 
 WEB = labelled("shop_web", "a.test:80")
 UPDATE = UpdateProgress(spec_version=1, total=1)
-START = AppOperations(
-    id=AppOperations.id_for("shop"),
-    running=(Operation(uid="1", kind=OperationKind.START, services=("shop_web",)),),
+START = RunningCommands(
+    id=RunningCommands.id_for("shop"),
+    running=(AdmittedCommand(uid="1", kind=CommandKind.START, services=("shop_web",)),),
 )
 
 

@@ -1,6 +1,6 @@
 """Decides what a command does to those that are changing its app already. Pure.
 
-Each command is admitted by `TABLE`, in a transaction that writes the app's `AppOperations`.
+Each command is admitted by `TABLE`, in a transaction that writes the app's `RunningCommands`.
 Its later writes depend on that record, so it cannot write a service that it has lost.
 docs/design/rollouts.md prints the table.
 """
@@ -26,9 +26,15 @@ from shoal.model.api.volume_transfer import HOLD_TIME
 from shoal.model.backups.volume_backups import AppRestore
 from shoal.model.changes import Change
 from shoal.model.errors import Conflict
-from shoal.model.rollouts import UNWRITTEN, AppOperations, AppRollout, Operation, OperationKind
+from shoal.model.rollouts import (
+    UNWRITTEN,
+    AdmittedCommand,
+    AppRollout,
+    CommandKind,
+    RunningCommands,
+)
 
-MAX_OPERATIONS = 50
+MAX_COMMANDS = 50
 
 
 class Activity(StrEnum):
@@ -58,59 +64,59 @@ class Rule(StrEnum):
 class Row(Struct, frozen=True, kw_only=True):
     """The commands that may come second. All others are refused."""
 
-    take_over: tuple[OperationKind, ...] = ()
-    run_too: tuple[OperationKind, ...] = ()
+    take_over: tuple[CommandKind, ...] = ()
+    run_too: tuple[CommandKind, ...] = ()
 
-    def rule(self, kind: OperationKind) -> Rule:
+    def rule(self, kind: CommandKind) -> Rule:
         if kind in self.take_over:
             return Rule.TAKES_OVER
         return Rule.BESIDE if kind in self.run_too else Rule.REFUSED
 
 
-_CHANGES = (OperationKind.RELEASE, OperationKind.AMENDMENT)
-_STARTS = (OperationKind.START, OperationKind.RESTART)
-_ENDS = (OperationKind.STOP, OperationKind.REMOVAL)
+_CHANGES = (CommandKind.RELEASE, CommandKind.AMENDMENT)
+_STARTS = (CommandKind.START, CommandKind.RESTART)
+_ENDS = (CommandKind.STOP, CommandKind.REMOVAL)
 TABLE: Mapping[Activity, Row] = {
     Activity.DEPLOYING: Row(
-        take_over=(*_CHANGES, *_ENDS, OperationKind.FROM_GIT),
-        run_too=(*_STARTS, OperationKind.MOVE),
+        take_over=(*_CHANGES, *_ENDS, CommandKind.FROM_GIT),
+        run_too=(*_STARTS, CommandKind.MOVE),
     ),
     Activity.DEPLOYING_SLOWLY: Row(
-        take_over=(*_CHANGES, OperationKind.UPDATE, *_ENDS, OperationKind.FROM_GIT),
-        run_too=(*_STARTS, OperationKind.MOVE),
+        take_over=(*_CHANGES, CommandKind.UPDATE, *_ENDS, CommandKind.FROM_GIT),
+        run_too=(*_STARTS, CommandKind.MOVE),
     ),
     Activity.DEPLOYING_CANARY: Row(
-        take_over=(*_CHANGES, *_ENDS), run_too=(*_STARTS, OperationKind.MOVE)
+        take_over=(*_CHANGES, *_ENDS), run_too=(*_STARTS, CommandKind.MOVE)
     ),
     Activity.DEPLOYING_STOPPED: Row(
-        take_over=(OperationKind.RELEASE, *_ENDS), run_too=(*_STARTS, OperationKind.MOVE)
+        take_over=(CommandKind.RELEASE, *_ENDS), run_too=(*_STARTS, CommandKind.MOVE)
     ),
     Activity.STARTING: Row(
-        take_over=(*_CHANGES, OperationKind.UPDATE, *_ENDS),
-        run_too=(*_STARTS, OperationKind.RESTORE, OperationKind.MOVE),
+        take_over=(*_CHANGES, CommandKind.UPDATE, *_ENDS),
+        run_too=(*_STARTS, CommandKind.RESTORE, CommandKind.MOVE),
     ),
     Activity.STOPPING: Row(
-        take_over=(OperationKind.RELEASE, *_STARTS),
+        take_over=(CommandKind.RELEASE, *_STARTS),
         run_too=(
-            OperationKind.AMENDMENT,
-            OperationKind.UPDATE,
+            CommandKind.AMENDMENT,
+            CommandKind.UPDATE,
             *_ENDS,
-            OperationKind.RESTORE,
-            OperationKind.MOVE,
+            CommandKind.RESTORE,
+            CommandKind.MOVE,
         ),
     ),
-    Activity.REMOVING: Row(run_too=(OperationKind.REMOVAL,)),
-    Activity.RESTORING: Row(run_too=(OperationKind.STOP,)),
+    Activity.REMOVING: Row(run_too=(CommandKind.REMOVAL,)),
+    Activity.RESTORING: Row(run_too=(CommandKind.STOP,)),
     Activity.RESTARTING_CLIENTS: Row(
-        run_too=(OperationKind.RELEASE, OperationKind.STOP, OperationKind.MOVE)
+        run_too=(CommandKind.RELEASE, CommandKind.STOP, CommandKind.MOVE)
     ),
     Activity.AROUND_RESTORE: Row(
         run_too=(
             *_CHANGES,
-            OperationKind.UPDATE,
+            CommandKind.UPDATE,
             *_STARTS,
-            OperationKind.STOP,
-            OperationKind.MOVE,
+            CommandKind.STOP,
+            CommandKind.MOVE,
         )
     ),
     Activity.SWAPPING: Row(),
@@ -122,27 +128,27 @@ _OF_ROLLOUTS = (
     Activity.DEPLOYING_STOPPED,
 )
 _OF_ORDERS = {
-    OperationKind.START: Activity.STARTING,
-    OperationKind.RESTART: Activity.STARTING,
-    OperationKind.STOP: Activity.STOPPING,
-    OperationKind.REMOVAL: Activity.REMOVING,
+    CommandKind.START: Activity.STARTING,
+    CommandKind.RESTART: Activity.STARTING,
+    CommandKind.STOP: Activity.STOPPING,
+    CommandKind.REMOVAL: Activity.REMOVING,
 }
 
 
-def update_kind(*, is_scheduled: bool) -> OperationKind:
-    return OperationKind.SCHEDULED_UPDATE if is_scheduled else OperationKind.UPDATE
+def update_kind(*, is_scheduled: bool) -> CommandKind:
+    return CommandKind.SCHEDULED_UPDATE if is_scheduled else CommandKind.UPDATE
 
 
-def record_of(view: View, app: str) -> AppOperations:
-    return view.keyed(AppOperations, app) or AppOperations(id=AppOperations.id_for(app))
+def record_of(view: View, app: str) -> RunningCommands:
+    return view.keyed(RunningCommands, app) or RunningCommands(id=RunningCommands.id_for(app))
 
 
-def operation_of(view: View, app: str, uid: str) -> Operation | None:
+def running_command(view: View, app: str, uid: str) -> AdmittedCommand | None:
     return next((own for own in record_of(view, app).running if own.uid == uid), None)
 
 
 def activities(view: View, app: str) -> Iterator[tuple[Activity, str]]:
-    """Yield what is happening to the app, each with the `uid` of its operation or ""."""
+    """Yield what is happening to the app, each with the `uid` of its command or ""."""
     if (work := awaited_work(view, app)) is not None and work.job:
         yield Activity.SWAPPING, ""
     if (restore := running_restore(view, app)) is not None:
@@ -180,7 +186,7 @@ def _has_services_to_start(view: View, rollout: AppRollout) -> bool:
     return rollout.starts and any(is_stopped(view, service) for service in services)
 
 
-def obstacle_to(view: View, app: str, kind: OperationKind) -> Activity | None:
+def obstacle_to(view: View, app: str, kind: CommandKind) -> Activity | None:
     """Return the activity that refuses a command of this kind, if there is one."""
     found = (activity for activity, _ in activities(view, app))
     obstacle = next((one for one in found if TABLE[one].rule(kind) is Rule.REFUSED), None)
@@ -188,7 +194,7 @@ def obstacle_to(view: View, app: str, kind: OperationKind) -> Activity | None:
     return Activity.RESTORING if is_of_restore else obstacle
 
 
-def check_admitted(view: View, app: str, kind: OperationKind) -> None:
+def check_admitted(view: View, app: str, kind: CommandKind) -> None:
     """Raise `Conflict`, with the way out, if the table refuses a command now."""
     if (activity := obstacle_to(view, app, kind)) is None:
         return
@@ -210,7 +216,7 @@ def check_admitted(view: View, app: str, kind: OperationKind) -> None:
         if (rollout := view.keyed(AppRollout, app)) is not None and rollout.is_held:
             raise Conflict(_about_hold(rollout))
         advice += f"; `shoal status {app}` shows its progress"
-        if kind is OperationKind.RESTORE:  # which stops the app anyway
+        if kind is CommandKind.RESTORE:  # which stops the app anyway
             advice = f"try again when that has ended, or end it with `shoal app stop {app}`"
     raise Conflict(f"app {app} is being {activity}: {advice}")
 
@@ -223,7 +229,7 @@ def _about_hold(rollout: AppRollout) -> str:
     )
 
 
-def admitted(view: View, app: str, wanted: Operation) -> AppOperations:
+def admitted(view: View, app: str, wanted: AdmittedCommand) -> RunningCommands:
     """Return the record with a new command, which has taken over what the table says."""
     check_admitted(view, app, wanted.kind)
     record, found = record_of(view, app), {uid: one for one, uid in activities(view, app)}
@@ -232,25 +238,25 @@ def admitted(view: View, app: str, wanted: Operation) -> AppOperations:
         for own in record.running
         if own.uid in found and own.uid != wanted.uid
     ]
-    if len(earlier) >= MAX_OPERATIONS:
+    if len(earlier) >= MAX_COMMANDS:
         raise Conflict(f"{len(earlier)} commands are changing app {app}: wait for one to end")
     return replace(record, number=record.number + 1, running=(*earlier, wanted))
 
 
-def _overtaken(earlier: Operation, later: Operation) -> Operation:
+def _overtaken(earlier: AdmittedCommand, later: AdmittedCommand) -> AdmittedCommand:
     """A stop loses all that is to run. Any other command loses only what will be written."""
-    wanted = later.services if earlier.kind is OperationKind.STOP else later.left
+    wanted = later.services if earlier.kind is CommandKind.STOP else later.left
     taken = dict.fromkeys((name for name in earlier.services if name in wanted), later.kind)
     return replace(earlier, lost={**earlier.lost, **taken})
 
 
 def owed_stops(view: View, app: str) -> set[str]:
     """Return the services that running commands are stopping."""
-    stops = (own for own in record_of(view, app).running if own.kind is OperationKind.STOP)
+    stops = (own for own in record_of(view, app).running if own.kind is CommandKind.STOP)
     return {name for own in stops for name in own.services if name not in own.lost}
 
 
-def admitting_rollout(view: View, rollout: AppRollout, kind: OperationKind) -> Change:
+def admitting_rollout(view: View, rollout: AppRollout, kind: CommandKind) -> Change:
     """Return the change that admits a new rollout, or a request that joins one."""
 
     def will_write(name: str) -> bool:
@@ -260,7 +266,7 @@ def admitting_rollout(view: View, rollout: AppRollout, kind: OperationKind) -> C
             return rollout.starts
         return step.action != "keep"
 
-    wanted = Operation(
+    wanted = AdmittedCommand(
         uid=rollout.uid,
         kind=kind,
         services=tuple(rollout.services) if rollout.starts else (),
@@ -272,6 +278,6 @@ def admitting_rollout(view: View, rollout: AppRollout, kind: OperationKind) -> C
     return put(view, record)
 
 
-def admitting_restore(view: View, app: str, run: str, kind: OperationKind) -> Change:
+def admitting_restore(view: View, app: str, run: str, kind: CommandKind) -> Change:
     """Return the change that admits a restore. Its own record tells how far it is."""
-    return put(view, admitted(view, app, Operation(uid=run, kind=kind)))
+    return put(view, admitted(view, app, AdmittedCommand(uid=run, kind=kind)))
