@@ -23,6 +23,7 @@ from typing import Protocol
 import msgspec
 import structlog
 
+from manager.orchestration.control_loop.batching import BATCH_DELAY_SECONDS, BatchDelay
 from manager.orchestration.control_loop.failing_keys import (
     NO_ERROR_FIELD,
     ErrorField,
@@ -30,7 +31,6 @@ from manager.orchestration.control_loop.failing_keys import (
     error_message,
     show_error,
 )
-from manager.orchestration.control_loop.rests import REST_SECONDS, Rests
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.timers import Timers
 from manager.orchestration.control_loop.wake_rules import ALL, FindKeys, WakeRule, rules_for
@@ -139,14 +139,14 @@ class ControlLoop:
                 for key in row.error_field.keys_with_error(self._memory):
                     self._failing_keys.add_earlier(position, key)
             self._woken.set()
-            rests = Rests()
+            batch_delay = BatchDelay()
             while True:
                 await self._wait()
                 started = monotonic()
                 keys = await self._pass()
                 self._statistics.add_pass(monotonic() - started)
-                if rests.is_due_after(started, keys):
-                    await asyncio.sleep(REST_SECONDS)
+                if batch_delay.is_due_after(started, keys):
+                    await asyncio.sleep(BATCH_DELAY_SECONDS)
         finally:
             stop_listening()
 

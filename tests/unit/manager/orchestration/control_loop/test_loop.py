@@ -10,13 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.control_loop import failing_keys
+from manager.orchestration.control_loop.batching import BATCH_DELAY_SECONDS, BUSY_PASSES
 from manager.orchestration.control_loop.loop import (
     MAX_GROUPS,
     RETRY_SECONDS,
     ControlLoop,
     Row,
 )
-from manager.orchestration.control_loop.rests import BUSY_PASSES, REST_SECONDS
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.state.view import View
@@ -174,7 +174,7 @@ async def test_chain_of_decisions_does_not_rest() -> None:
         async with leading(made, one_row(decide)):
             for _ in range(5 * BUSY_PASSES):
                 await made.write(Update(with_message(made.memory.nodes()[0], "asks")))
-                await asyncio.sleep(REST_SECONDS / 4)
+                await asyncio.sleep(BATCH_DELAY_SECONDS / 4)
                 assert made.memory.nodes()[0].message == "answered"
 
 
@@ -190,8 +190,8 @@ async def test_stream_of_changes_without_decisions_shares_passes() -> None:
         async with leading(made, one_row(decide)):
             for number in range(100):
                 await made.write(Update(with_message(made.memory.nodes()[0], str(number))))
-                await asyncio.sleep(REST_SECONDS / 10)
-            await asyncio.sleep(REST_SECONDS)
+                await asyncio.sleep(BATCH_DELAY_SECONDS / 10)
+            await asyncio.sleep(BATCH_DELAY_SECONDS)
     assert seen[-1] == "99"
     assert len(seen) <= BUSY_PASSES + 15
 
@@ -203,7 +203,7 @@ async def test_stream_of_new_services_shares_commits() -> None:
             for number in range(100):
                 spec = make_spec(name=f"web{number}", replicas=1)
                 await made.create(make_service(f"s{number}", spec))
-                await asyncio.sleep(REST_SECONDS / 10)
+                await asyncio.sleep(BATCH_DELAY_SECONDS / 10)
             await asyncio.sleep(1)
         revisions = [task.version for task in made.memory.tasks()]
     assert len(revisions) == 100

@@ -1,15 +1,15 @@
-"""Decides when the control loop sleeps after a pass. Pure."""
+"""Decides when the control loop sleeps after a pass, to batch changes. Pure."""
 
 from collections import deque
 
-BUSY_PASSES, BUSY_SECONDS, REST_SECONDS = 8, 0.25, 0.02
+BUSY_PASSES, BUSY_SECONDS, BATCH_DELAY_SECONDS = 8, 0.25, 0.02
 """After this many passes within this time, the loop sleeps after each. A stream of changes is
 then batched into fewer passes and commits, which is much cheaper. The steps of one key, as in a
 rolling update, do not count: each waits for the previous one, so they cannot be batched.
 """
 
 
-class Rests:
+class BatchDelay:
     """Remembers the recent passes of one control loop."""
 
     def __init__(self) -> None:
