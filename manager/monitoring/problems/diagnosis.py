@@ -58,6 +58,7 @@ from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.reboots import reboot_problems
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.restore_undo import with_restore_undo
+from manager.monitoring.problems.rollback_actions import with_rollback_actions
 from manager.monitoring.problems.root_expiry import expiring_root
 from manager.monitoring.problems.scheduled_updates import with_failed_updates
 from manager.monitoring.problems.service_state import Standing
@@ -66,7 +67,6 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
-from manager.monitoring.problems.ways_back import with_ways_back
 from manager.monitoring.problems.wrong_ports import wrong_ports
 from manager.state.app_policies.begun_migrations import has_no_time_limit
 from manager.state.app_policies.job_runs import blocking_run
@@ -144,7 +144,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
 
 def _with_fixes_of_apps(view: View, problems: list[Problem], facts: Facts) -> list[Problem]:
     """Add what follows from the apps' releases, values, restores, updates and git sources."""
-    problems = with_new_values(view, with_ways_back(view, problems, facts), facts)
+    problems = with_new_values(view, with_rollback_actions(view, problems, facts), facts)
     problems = with_restore_undo(view, problems, facts.now)
     problems = with_failed_updates(view, problems)
     return with_git_problems(view, facts, problems)

@@ -45,7 +45,7 @@ def with_restore_undo(view: View, problems: Iterable[Problem], now: datetime) ->
         return replace(
             problem,
             reason=f"{problem.reason} {sentences(cause)}".strip(),
-            actions=(*_ways_back(view, restore), *others),
+            actions=(*_undo_actions(view, restore), *others),
         )
 
     return list(map(advised, problems))
@@ -67,7 +67,7 @@ def _is_cause(view: View, restore: AppRestore, problem: Problem, now: datetime) 
     return not (affected if is_recent else failed).isdisjoint(problem.services)
 
 
-def _ways_back(view: View, restore: AppRestore) -> Iterator[Action]:
+def _undo_actions(view: View, restore: AppRestore) -> Iterator[Action]:
     app = restore.app
     is_elsewhere = view.keyed(BackupSchedule, SCHEDULED) is None
     source = ("--from", "PLACE") if is_elsewhere else ()

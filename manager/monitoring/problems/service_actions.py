@@ -85,7 +85,7 @@ class ServiceActions:
         return replace(action_of(label, *map(step, self._steps)), request=request)
 
     def roll_back(self) -> Action:
-        """Only for services outside apps. `ways_back` rolls an app back."""
+        """Only for services outside apps. `rollback_actions` rolls an app back."""
         request = self._request(SERVICE_ROLLBACK)
         return self._for_each("Roll back", lambda own: own.change(["--rollback"]), request)
 

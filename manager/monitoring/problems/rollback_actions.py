@@ -77,11 +77,13 @@ class _Release(NamedTuple):
         return {name for name in (*running, *earlier) if running.get(name) != earlier.get(name)}
 
 
-def with_ways_back(view: View, problems: Iterable[Problem], facts: Facts) -> list[Problem]:
+def with_rollback_actions(
+    view: View, problems: Iterable[Problem], facts: Facts
+) -> list[Problem]:
     """Add the rollbacks. Each names its version, so that repeating it changes nothing."""
     release_of = cache(partial(_release, view))
 
-    def ways_back(problem: Problem) -> Iterator[Action]:
+    def rollback_actions(problem: Problem) -> Iterator[Action]:
         services = filter(None, map(view.service_named, problem.services))
         apps = sorted({ServiceSteps(view, service.spec).app for service in services} - {""})
         for release in filter(None, map(release_of, apps)):
@@ -89,7 +91,7 @@ def with_ways_back(view: View, problems: Iterable[Problem], facts: Facts) -> lis
                 yield from _rollbacks(view, blamed, facts.now)
 
     return [
-        replace(problem, actions=(*ways_back(problem), *problem.actions))
+        replace(problem, actions=(*rollback_actions(problem), *problem.actions))
         if _may_be_of_release(view, problem)
         else problem
         for problem in problems
