@@ -162,7 +162,7 @@ async def test_decision_is_logged_once_for_each_reason(monkeypatch: pytest.Monke
     assert [line["groups"] for line in logs if line.get("row") == "replicated"] == [50]
 
 
-async def test_chain_of_decisions_does_not_rest() -> None:
+async def test_chain_of_decisions_is_not_delayed() -> None:
     def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         node = view.node(NodeID(key))
         if node is None or node.message != "asks":
