@@ -11,6 +11,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.backups import dump_choice
+from agent.backups.consistency.changes import Skip
+from agent.backups.consistency.consistent_read import ConsistentRead
+from agent.backups.consistency.moved_files import SavedFiles
+from agent.backups.consistency.torn_reads import TornReads
+from agent.backups.consistency.whole_copy import WholeCopy
+from agent.backups.consistency.writers import NO_PAUSE_OF_MEMBERS, writers_of
 from agent.backups.databases.detection import (
     DATABASES,
     DataDirectory,
@@ -22,7 +28,6 @@ from agent.backups.databases.own_files import OWN_FILES
 from agent.backups.databases.postgres import STANDBY_FILES
 from agent.backups.dump_choice import Dump, VolumeUser
 from agent.backups.files import other_files, snapshots
-from agent.backups.files.instant_copy import InstantCopy
 from agent.backups.files.listing import list_saved
 from agent.backups.files.snapshots import Summary
 from agent.backups.files.sqlite_copies import SqliteCopies, Walk, copy_databases
@@ -30,11 +35,6 @@ from agent.backups.guards import guarded
 from agent.backups.pauses import paused
 from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
 from agent.backups.sqlite_mounts import file_mounts
-from agent.backups.steady.changes import Skip
-from agent.backups.steady.lessons import Lessons
-from agent.backups.steady.moved_files import SavedFiles
-from agent.backups.steady.reading import SteadyRead
-from agent.backups.steady.writers import NO_PAUSE_OF_MEMBERS, writers_of
 from agent.backups.user_survey import UserSurvey
 from agent.disk.room_guard import room_guard
 from agent.engine.container import Container
@@ -104,7 +104,7 @@ class VolumeBackup:
         restic: Restic,
         job: BackupJob,
         report: Callable[[str], None],
-        lessons: Lessons,
+        torn_reads: TornReads,
     ) -> None:
         self._engine = engine
         self._restic = restic
@@ -116,7 +116,7 @@ class VolumeBackup:
         self._warnings: list[str] = []
         self._doubts: list[str] = []
         self._dump_error = ""
-        self._lessons = lessons
+        self._torn_reads = torn_reads
         self._may_repeat = False
         self._is_torn = False
         self._has_fallen_back = False
@@ -215,7 +215,7 @@ class VolumeBackup:
             async with staging_directory(self._engine) as directory:
                 await asyncio.to_thread((copy := directory / FILES_DIRECTORY).mkdir)
                 pause = partial(paused, self._engine, self._survey.writers)
-                await InstantCopy(self._files, copy).make(pause)
+                await WholeCopy(self._files, copy).make(pause)
                 self._report("saving files")
                 return await snapshots.save_files(self._restic, copy, self._tags(content))
         except ResticError:
@@ -401,7 +401,7 @@ class VolumeBackup:
             return files
 
         staging = partial(staging_directory, self._engine)
-        read = SteadyRead(self._files, staging, self._lessons, is_saved_otherwise)
+        read = ConsistentRead(self._files, staging, self._torn_reads, is_saved_otherwise)
         is_member = MEMBER_OF in self._job.tags
         writers = await writers_of(self._engine, self._volume.name, is_member=is_member)
         async with AsyncExitStack() as stack:

@@ -8,13 +8,13 @@ from functools import partial
 from pathlib import Path
 
 from agent.backups.backup import VolumeBackup
+from agent.backups.consistency.torn_reads import TornReads
 from agent.backups.dump_loading import DumpLoading
 from agent.backups.files import snapshots
 from agent.backups.files.saved_versions import saved_postgres_versions
 from agent.backups.files.tunnels import RepositoryTunnels
 from agent.backups.restore_size import restore_size
 from agent.backups.restore_test import RestoreTest
-from agent.backups.steady.lessons import Lessons
 from agent.backups.temporary_service import TemporaryService
 from agent.backups.upgrade.conversion import Conversion
 from agent.backups.upgrade.files import WAY_TO_ROOM, check_upgradable, compare_room
@@ -74,7 +74,7 @@ class VolumeJobs:
         self._images = images
         self._tunnels = tunnels
         self._staged: dict[str, Replace] = {}
-        self._lessons = Lessons()
+        self._torn_reads = TornReads()
         self._swapping = asyncio.Lock()
         self._testing = asyncio.Lock()
 
@@ -83,7 +83,7 @@ class VolumeJobs:
             keeps_services_stopped = job.tags.get("reason") == BEFORE_RESTORE
             ranked = restic.urgent() if keeps_services_stopped else restic
             ranked = ranked.with_small_packs() if job.resumes else ranked
-            return await VolumeBackup(self._engine, ranked, job, report, self._lessons).run()
+            return await VolumeBackup(self._engine, ranked, job, report, self._torn_reads).run()
 
     @asynccontextmanager
     async def stage(self, job: RestoreJob, report: Report) -> AsyncIterator[Staged]:

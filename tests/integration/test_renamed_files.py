@@ -15,13 +15,13 @@ from pathlib import Path
 
 import pytest
 
+from agent.backups.consistency import consistent_read, partial_copy
+from agent.backups.consistency.consistent_read import ConsistentRead, Writers
+from agent.backups.consistency.moved_files import MovedFiles, SavedFiles, Survey
+from agent.backups.consistency.open_files import OpenFiles
+from agent.backups.consistency.torn_reads import TornReads
 from agent.backups.files import snapshots
 from agent.backups.files.listing import list_saved
-from agent.backups.steady import partial_copy, reading
-from agent.backups.steady.lessons import Lessons
-from agent.backups.steady.moved_files import MovedFiles, SavedFiles, Survey
-from agent.backups.steady.open_files import OpenFiles
-from agent.backups.steady.reading import SteadyRead, Writers
 from agent.disk.change_times import CLOCK_LAG_NS
 from agent.disk.tree_removal import temporary_directory
 from agent.volumes.archives import pack
@@ -52,7 +52,7 @@ class Store:
 
     def __init__(self, volume: Path) -> None:
         self.volume = volume
-        self.lessons = Lessons()
+        self.torn_reads = TornReads()
         self.saved: list[str] = []
         self.listings = 0
         for name in ("a/0", "m/large", "z/1"):
@@ -69,20 +69,20 @@ class Store:
         os.link(self.volume / old, self.volume / new)
         (self.volume / old).unlink()
 
-    def steady_read(self) -> tuple[SteadyRead, Writers]:
+    def consistent_read(self) -> tuple[ConsistentRead, Writers]:
         staging = partial(temporary_directory, self.volume.parent)
         writers = Writers(OpenFiles(), lambda: pytest.fail("the writers were paused"))
-        return SteadyRead(self.volume, staging, self.lessons), writers
+        return ConsistentRead(self.volume, staging, self.torn_reads), writers
 
     async def read(
         self,
         halfway: Callable[[], object] = nothing,
         before: Callable[[], object] = nothing,
         after: Callable[[], object] = nothing,
-    ) -> SteadyRead:
+    ) -> ConsistentRead:
         """Pack the volume with tar, which reads `a` before `halfway` is called, then `z`."""
         await asyncio.sleep(0.03)
-        (read, writers), files, archive = self.steady_read(), SavedFiles(), bytearray()
+        (read, writers), files, archive = self.consistent_read(), SavedFiles(), bytearray()
         calls = [halfway]
 
         async def write(chunk: bytes) -> None:
@@ -109,8 +109,8 @@ class Store:
 
 @pytest.fixture
 def store(tmp_path: Path, monkeypatch) -> Store:
-    monkeypatch.setattr(reading, "_OBSERVED_SECONDS", 0.01)
-    monkeypatch.setattr(reading, "_OBSERVED_AFTER_SECONDS", 0.01)
+    monkeypatch.setattr(consistent_read, "_OBSERVED_SECONDS", 0.01)
+    monkeypatch.setattr(consistent_read, "_OBSERVED_AFTER_SECONDS", 0.01)
     store = Store(tmp_path / "_data")
     (store.volume / "m/large").write_bytes(os.urandom(3 << 20))
     return store
@@ -238,7 +238,7 @@ async def test_volume_is_read_in_place_if_the_disk_has_no_room_to_freeze(store, 
     def fail(_) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr(partial_copy.PartialCopy, "finish", fail)
+    monkeypatch.setattr(partial_copy.PartialCopy, "_finish", fail)
     await store.read(lambda: store.move("z/1", "a/1"))
     read = await store.read()
     assert (read.doubt, read.instant, store.saved) == ("", None, ["a/0", "z/1"])
@@ -259,7 +259,7 @@ async def test_frozen_read_changes_nothing_and_restores_owners_and_modes(store, 
         os.chmod(store.volume / name, mode)
     await store.read(lambda: store.move("z/1", "a/1"))
     await asyncio.sleep(0.03)
-    before, (read, writers) = entries(store.volume), store.steady_read()
+    before, (read, writers) = entries(store.volume), store.consistent_read()
 
     async with read.reading(writers, lambda: pytest.fail("nothing has moved")):
         saved = await snapshots.save_files(restic, store.volume, {}, instant=read.instant)
@@ -283,7 +283,7 @@ async def test_snapshot_of_restic_is_listed_with_exact_names_and_times(store, tm
     store.write(f"a/{ODD_NAME}")
     (store.volume / "a/link").symlink_to("0")
     await asyncio.sleep(0.03)
-    (read, writers), files = store.steady_read(), SavedFiles()
+    (read, writers), files = store.consistent_read(), SavedFiles()
 
     async def listed() -> SavedFiles:
         await list_saved(restic, saved.snapshot_id, files.add)
@@ -307,7 +307,7 @@ async def test_store_that_never_stops_renaming_is_saved_completely(store, suffix
         store.write(name)
     async with child_process(sys.executable, "-c", SHUFFLE, str(store.volume)):
         for _ in range(5):
-            store.lessons = Lessons()
+            store.torn_reads = TornReads()
             while (read := await store.read()).may_repeat:
                 continue
             assert (read.doubt, set(store.saved)) == ("", set(names))

@@ -12,8 +12,8 @@ import structlog
 from aiohttp import web
 
 from agent.api.cluster import WORKER, ClusterGateway
+from agent.backups.consistency.torn_reads import TornReads
 from agent.backups.replaced_files import keeping_replaced
-from agent.backups.steady.lessons import Lessons
 from agent.disk.room_guard import room_guard
 from agent.disk.tree_sizes import copy_size
 from agent.engine.engine import Engine
@@ -64,7 +64,7 @@ class VolumeArchiveHandlers:
         self._engine = engine
         self._volumes = engine.volumes
         self._cluster = cluster
-        self._lessons = Lessons()
+        self._torn_reads = TornReads()
 
     def add_routes(self, router: Router) -> None:
         for route, handler in handlers_of(self):
@@ -120,8 +120,8 @@ class VolumeArchiveHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUP)
     async def read(self, call: Call) -> web.StreamResponse:
-        await import_in_thread("agent.backups.steady.archive_view")
-        from agent.backups.steady.archive_view import archive_view
+        await import_in_thread("agent.backups.consistency.archive_view")
+        from agent.backups.consistency.archive_view import archive_view
 
         volume = plain_volume(self._engine, call.text("name"))
         reader = f"a copy ({id(call):x})"
@@ -133,7 +133,7 @@ class VolumeArchiveHandlers:
                 self._engine.copies.running(CopyKind.EXPORT, volume=volume.name),
                 files_to_read(self._engine, volume.name) as files,
                 archive_view(
-                    self._engine, volume.name, self._lessons, is_member=call.flag("member")
+                    self._engine, volume.name, self._torn_reads, is_member=call.flag("member")
                 ) as (view, note),
             ):
                 stream = await call.stream("application/gzip")
@@ -261,10 +261,10 @@ class VolumeArchiveHandlers:
             )
             for container in running_users(self._engine, name)
         )
-        lesson = self._lessons.of(files)
+        torn_read = self._torn_reads.of(files)
         return VolumeUse(
-            torn=lesson.reason if lesson else "",
-            may_repeat=lesson is not None and lesson.may_repeat,
+            torn=torn_read.reason if torn_read else "",
+            may_repeat=torn_read is not None and torn_read.may_repeat,
             exists=True,
             has_files=has_files,
             labels=labels,

@@ -10,7 +10,7 @@ from subprocess import DEVNULL, PIPE
 
 import msgspec
 
-from agent.backups.files.settled_files import Visit
+from agent.backups.files.volume_walk import Visit
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.backup.restic import literal_pattern

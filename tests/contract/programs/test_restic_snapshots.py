@@ -13,8 +13,8 @@ import pytest
 
 from agent.backups.databases.own_files import OWN_FILES
 from agent.backups.files import other_files, snapshots
-from agent.backups.files.settled_files import files_in
 from agent.backups.files.sqlite_copies import SqliteCopies, copy_databases
+from agent.backups.files.volume_walk import files_in
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import FailedPrecondition

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import msgspec
 
-from agent.backups.files.settled_files import Visit, files_in
-from agent.backups.steady.contents import Stopped, digest_of, opened
-from agent.backups.steady.moved_files import Survey
-from agent.backups.steady.open_files import OpenFiles
+from agent.backups.consistency.contents import Stopped, digest_of, opened
+from agent.backups.consistency.moved_files import Survey
+from agent.backups.consistency.open_files import OpenFiles
+from agent.backups.files.volume_walk import Visit, files_in
 from agent.disk.change_times import CLOCK_LAG_NS, settle
 from shoal.common.linux import libc
 

@@ -5,11 +5,11 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+from agent.backups.consistency.consistent_read import ConsistentRead
+from agent.backups.consistency.moved_files import SavedFiles
+from agent.backups.consistency.torn_reads import TornReads
+from agent.backups.consistency.writers import writers_of
 from agent.backups.files.snapshots import view_of
-from agent.backups.steady.lessons import Lessons
-from agent.backups.steady.moved_files import SavedFiles
-from agent.backups.steady.reading import SteadyRead
-from agent.backups.steady.writers import writers_of
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import plain_volume, staging_directory
 from agent.volumes.archive_index import NoteFile
@@ -19,7 +19,7 @@ from shoal.model.errors import FailedPrecondition
 
 @asynccontextmanager
 async def archive_view(
-    engine: Engine, name: str, lessons: Lessons, *, is_member: bool
+    engine: Engine, name: str, torn_reads: TornReads, *, is_member: bool
 ) -> AsyncIterator[tuple[Sequence[str], NoteFile]]:
     """Yield the view in which to read a volume, and a function that must get each packed file.
 
@@ -29,7 +29,7 @@ async def archive_view(
         yield (), lambda *_: None
         return
     files = Path(plain_volume(engine, name).mountpoint)
-    read = SteadyRead(files, partial(staging_directory, engine), lessons)
+    read = ConsistentRead(files, partial(staging_directory, engine), torn_reads)
     packed = SavedFiles()
 
     async def packed_files() -> SavedFiles:

@@ -1,4 +1,4 @@
-"""One read of a volume by restic or tar, and what it teaches the next one if it is torn.
+"""One read of a volume by restic or tar, which notes for the next one why it was torn.
 
 If files are being rewritten before the read, the reader gets a view with copies of one instant.
 Afterwards, every file that it read in place is checked, and every file that was renamed is
@@ -18,13 +18,13 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from agent.backups.files.settled_files import Visit
-from agent.backups.steady.changes import Changes, ChangeWatch, Skip, Wanted
-from agent.backups.steady.instant import Pause, PauseFailed, copy_instant, list_directories
-from agent.backups.steady.lessons import Lesson, Lessons
-from agent.backups.steady.moved_files import MovedFiles, SavedFiles
-from agent.backups.steady.open_files import OpenFiles
-from agent.backups.steady.partial_copy import PartialCopy
+from agent.backups.consistency.changes import Changes, ChangeWatch, Skip, Wanted
+from agent.backups.consistency.instant_copy import Pause, PauseFailed
+from agent.backups.consistency.moved_files import MovedFiles, SavedFiles
+from agent.backups.consistency.open_files import OpenFiles
+from agent.backups.consistency.partial_copy import PartialCopy
+from agent.backups.consistency.torn_reads import TornRead, TornReads
+from agent.backups.files.volume_walk import Visit
 from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
@@ -37,7 +37,7 @@ _log = structlog.get_logger(__name__)
 _RECENT_NS = 60 * 10**9
 _OBSERVED_SECONDS = 0.25
 _OBSERVED_AFTER_SECONDS, _STILL_CHANGING_NS = 1.0, 5 * 10**9
-_MAX_LEARNED = 2000
+_MAX_REMEMBERED = 2000
 _SMALL_BYTES, _MAX_SMALL_BYTES = 16 << 20, 256 << 20
 """A quiet file that may change next is copied as a precaution, within these bounds."""
 ListSaved = Callable[[], Awaitable[SavedFiles]]
@@ -52,7 +52,7 @@ class Writers(msgspec.Struct, frozen=True):
     why_not_paused: str = ""
 
 
-class SteadyRead:
+class ConsistentRead:
     """One read of `volume`. `staging` makes a temporary directory on its disk.
 
     Attributes:
@@ -70,17 +70,19 @@ class SteadyRead:
         self,
         volume: Path,
         staging: Callable[[], AbstractAsyncContextManager[Path]],
-        lessons: Lessons,
+        torn_reads: TornReads,
         skips: Skip = lambda _: False,
     ) -> None:
         self._volume = volume
         self._staging = staging
-        self._lessons = lessons
+        self._torn_reads = torn_reads
         self._skips = skips
         self._stop = threading.Event()
         self._watch = ChangeWatch(volume, skips, self._stop)
         self._since_ns = self._watch.began_ns
-        self._earlier = lessons.take(volume) or Lesson("", 0, self._since_ns, frozenset(), 0)
+        self._earlier = torn_reads.take(volume) or TornRead(
+            "", 0, self._since_ns, frozenset(), 0
+        )
         self._number = self._earlier.reads % MAX_READS + 1
         self._rewritten = self._earlier.rewritten
         self._frozen = self._earlier.frozen
@@ -176,7 +178,7 @@ class SteadyRead:
         async with AsyncExitStack() as attempt:
             target = await attempt.enter_async_context(self._staging())
             copy = self._partial_copy(target, paths, wanted)
-            self._since_ns = await copy_instant(copy, size, pause)
+            self._since_ns = await copy.make(size, pause)
             self._copy, self.instant = copy, target
             stack.push_async_exit(attempt.pop_all())
 
@@ -186,7 +188,7 @@ class SteadyRead:
             async with AsyncExitStack() as attempt:
                 target = await attempt.enter_async_context(self._staging())
                 copy = self._partial_copy(target, (), lambda *_: False)
-                await list_directories(copy)
+                await copy.list_directories()
                 self._copy, self.instant = copy, target
                 stack.push_async_exit(attempt.pop_all())
         except OSError as error:  # the read is checked anyway, and may miss nothing
@@ -214,8 +216,8 @@ class SteadyRead:
             self.doubt = self._describe(spoilers)
         else:
             if self._frozen:  # a backup with a dump reads the other files twice
-                kept = Lesson("", 0, time.time_ns(), frozenset(), self._earlier.at)
-                self._lessons.add(self._volume, replace(kept, frozen=self._frozen))
+                kept = TornRead("", 0, time.time_ns(), frozenset(), self._earlier.at)
+                self._torn_reads.add(self._volume, replace(kept, frozen=self._frozen))
             return
         self.may_repeat = not is_last
         active = self._watch.active
@@ -223,13 +225,13 @@ class SteadyRead:
         stores = {*kept_open, *(late & changes.unclear), *self._being_rewritten}
         has_store = not spoilers.isdisjoint(stores)
         self.is_torn = self._is_hopeless or (is_last and (has_store or bool(lacking)))
-        learned = frozenset((*self._rewritten, *changes.rewritten, *late)[:_MAX_LEARNED])
+        rewritten = frozenset((*self._rewritten, *changes.rewritten, *late)[:_MAX_REMEMBERED])
         reads = reads if self.may_repeat else MAX_READS
         since_ns = self._earlier.since_ns if self.may_repeat else time.time_ns()
-        lesson = Lesson(
-            self.doubt, reads, since_ns, learned, monotonic(), self.may_repeat, self._frozen
+        torn_read = TornRead(
+            self.doubt, reads, since_ns, rewritten, monotonic(), self.may_repeat, self._frozen
         )
-        self._lessons.add(self._volume, lesson)
+        self._torn_reads.add(self._volume, torn_read)
 
     async def _lacking_files(self, list_saved: ListSaved) -> set[str]:
         """Return files that a rename has hidden from the reader, and note the directories."""
@@ -241,7 +243,7 @@ class SteadyRead:
         saved = await list_saved()
         if lacking := await in_watched_thread(moved.missing_from, saved, self._skips):
             frozen = dict.fromkeys((*moved.changed_directories(), *self._frozen))
-            self._frozen = tuple(frozen)[:_MAX_LEARNED]
+            self._frozen = tuple(frozen)[:_MAX_REMEMBERED]
         return lacking
 
     async def _rewritten_now(self, changes: Changes) -> frozenset[str]:
@@ -269,7 +271,7 @@ def _small_files() -> Wanted:
     def is_small(path: str, status: os.stat_result) -> bool:
         nonlocal total
         fits = status.st_size <= min(_SMALL_BYTES, _MAX_SMALL_BYTES - total)
-        if path not in sizes and fits and len(sizes) < _MAX_LEARNED:
+        if path not in sizes and fits and len(sizes) < _MAX_REMEMBERED:
             sizes[path] = status.st_size
             total += status.st_size
         return path in sizes

@@ -12,14 +12,13 @@ from pathlib import Path
 
 import pytest
 
-from agent.backups.files import instant_copy
-from agent.backups.files.settled_files import files_in
+from agent.backups.consistency import consistent_read, instant_copy, partial_copy
+from agent.backups.consistency.consistent_read import ConsistentRead, Writers
+from agent.backups.consistency.moved_files import SavedFiles
+from agent.backups.consistency.open_files import open_files
+from agent.backups.consistency.torn_reads import TornReads
 from agent.backups.files.snapshots import view_of
-from agent.backups.steady import partial_copy, reading
-from agent.backups.steady.lessons import Lessons
-from agent.backups.steady.moved_files import SavedFiles
-from agent.backups.steady.open_files import open_files
-from agent.backups.steady.reading import SteadyRead, Writers
+from agent.backups.files.volume_walk import files_in
 from agent.disk.tree_removal import temporary_directory
 from shoal.model.backups.volume_jobs import MAX_READS
 from tests.small_file_system import small_file_system
@@ -36,7 +35,7 @@ class App:
         for name in ("store/data", "store/index", "store/old", "log", "static/photo"):
             (self.volume / name).parent.mkdir(parents=True, exist_ok=True)
             (self.volume / name).write_text("00000000")
-        self.lessons = Lessons()
+        self.torn_reads = TornReads()
         self.pauses = self.count = 0
         self.is_paused = self.is_copying = False
         self.can_pause = True
@@ -67,10 +66,10 @@ class App:
                 self.step()
             await asyncio.sleep(0.005)
 
-    async def read(self, meanwhile: Callable[[], object] = lambda: None) -> SteadyRead:
+    async def read(self, meanwhile: Callable[[], object] = lambda: None) -> ConsistentRead:
         """Copy the volume to `saved`, as restic or tar would read it."""
-        read = SteadyRead(
-            self.volume, lambda: temporary_directory(self.volume.parent), self.lessons
+        read = ConsistentRead(
+            self.volume, lambda: temporary_directory(self.volume.parent), self.torn_reads
         )
         writers = Writers(open_files([os.getpid()]), self._pause if self.can_pause else None)
         async with asyncio.TaskGroup() as group:
@@ -101,8 +100,8 @@ class App:
 
 @pytest.fixture
 async def app(tmp_path: Path, monkeypatch) -> App:
-    monkeypatch.setattr(reading, "_OBSERVED_SECONDS", 0.05)
-    monkeypatch.setattr(reading, "_OBSERVED_AFTER_SECONDS", 0.1)
+    monkeypatch.setattr(consistent_read, "_OBSERVED_SECONDS", 0.05)
+    monkeypatch.setattr(consistent_read, "_OBSERVED_AFTER_SECONDS", 0.1)
     app = App(tmp_path)
     await asyncio.sleep(0.03)
     return app
@@ -110,7 +109,7 @@ async def app(tmp_path: Path, monkeypatch) -> App:
 
 @pytest.fixture
 def nothing_is_recent(monkeypatch) -> None:
-    monkeypatch.setattr(reading, "_RECENT_NS", 0)
+    monkeypatch.setattr(consistent_read, "_RECENT_NS", 0)
 
 
 async def test_only_changing_files_are_copied_and_their_directory_is_frozen(app: App) -> None:
@@ -250,7 +249,7 @@ async def test_open_file_that_grows_once_in_the_last_read_is_compared(app, is_re
 
 @pytest.mark.usefixtures("nothing_is_recent")
 async def test_file_of_the_store_that_vanishes_in_the_last_read_is_doubted(app, monkeypatch):
-    monkeypatch.setattr(reading, "_SMALL_BYTES", 0)
+    monkeypatch.setattr(consistent_read, "_SMALL_BYTES", 0)
     await use_up_repeats(app)
     app.step = app.commit
     app.commit()
@@ -332,7 +331,7 @@ async def test_store_in_a_huge_directory_is_covered_by_its_copy(app: App, monkey
 @pytest.mark.parametrize("is_tmpfs", [False, True])
 async def test_writes_through_a_mapping_are_noticed(tmp_path, monkeypatch, is_tmpfs) -> None:
     """They set the ctime only on a clean page, and on tmpfs not at all."""
-    monkeypatch.setattr(reading, "_RECENT_NS", 0)
+    monkeypatch.setattr(consistent_read, "_RECENT_NS", 0)
     with small_file_system(tmp_path / "memory", 64) as memory:
         app = App(memory if is_tmpfs else tmp_path)
         path = app.volume / "store/data"

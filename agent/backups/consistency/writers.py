@@ -4,9 +4,9 @@ import asyncio
 from contextlib import suppress
 from functools import partial
 
+from agent.backups.consistency.consistent_read import Writers
+from agent.backups.consistency.open_files import open_files
 from agent.backups.pauses import paused
-from agent.backups.steady.open_files import open_files
-from agent.backups.steady.reading import Writers
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import running_writers
 from shoal.model.errors import Conflict, NotFound

@@ -16,9 +16,9 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import NamedTuple
 
+from agent.backups.consistency.contents import Stopped
+from agent.backups.consistency.number_table import NumberTable
 from agent.backups.databases.detection import below
-from agent.backups.steady.contents import Stopped
-from agent.backups.steady.number_table import NumberTable
 from agent.disk.change_times import CLOCK_LAG_NS
 from shoal.common.linux import libc
 

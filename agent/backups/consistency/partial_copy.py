@@ -1,4 +1,4 @@
-"""Copies some files of a volume, and notes what else their directories hold. Blocking.
+"""Copies some files of a volume, and notes what else their directories hold.
 
 `view_program` shows each such directory as it was at the last pass: with the copies, and with
 the other entries mounted from the volume. A store thus has no file from a later time, and lacks
@@ -6,26 +6,41 @@ none that it has deleted since. A *frozen* directory is shown like that without 
 that a rename cannot hide an entry from the reader.
 """
 
+import asyncio
 import json
 import os
 import stat
 import threading
+import time
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
 from itertools import islice
 from pathlib import Path
 
 import msgspec
 
+from agent.backups.consistency.changes import Skip, Wanted
+from agent.backups.consistency.contents import Stopped, clone, opened, update_copy
+from agent.backups.consistency.instant_copy import (
+    PAUSE_SECONDS,
+    SETTLED_SECONDS,
+    Pause,
+    copy_instant,
+    guarding_room,
+)
 from agent.backups.databases.detection import below
-from agent.backups.steady.changes import Skip, Wanted
-from agent.backups.steady.contents import Stopped, clone, opened, update_copy
-from agent.disk.change_times import settle, stamp_of
+from agent.disk.change_times import CLOCK_LAG_NS, settle, stamp_of
+from shoal.common.aio.copy_watch import in_watched_thread
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.clock import monotonic
+from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.room import CopySize
 
 _MAX_ENTRIES = 10_000
 """Each is a mount. Past this many, a directory stays live, and the copies cover its files."""
-_SETTLED_SECONDS = 2
+_LISTINGS = 4
+"""An entry that moves can escape one listing, but hardly all of them."""
 
 
 class _Metadata(msgspec.Struct, frozen=True):
@@ -42,14 +57,11 @@ class _Listing(msgspec.Struct, frozen=True):
 
 
 class PartialCopy:
-    """A copy of the files `paths`, and of the `wanted` ones beside them, in `target`.
+    """A `Copy` of the files `paths`, and of the `wanted` ones beside them, in `target`.
 
     Args:
         frozen: further directories to show, as far as their entries fit, in this order.
         began_ns: the view follows the renames only of entries that are older than this.
-
-    Attributes:
-        stop: ends a pass that is under way. `busy` is held until it has ended.
     """
 
     def __init__(
@@ -63,7 +75,7 @@ class PartialCopy:
         began_ns: int,
     ) -> None:
         self._volume = volume
-        self.target = target
+        self._target = target
         self._names: dict[str, set[str]] = defaultdict(set)
         for parent, name in map(os.path.split, paths):
             self._names[parent].add(name)
@@ -76,15 +88,64 @@ class PartialCopy:
         self._mounted = set[int]()
         self._settled: dict[int, int] = {}
         self._has_changed = self._may_clone = self._is_paused = False
-        self.stop = threading.Event()
-        self.busy = threading.Lock()
+        self._stop = threading.Event()
+        self._busy = threading.Lock()
 
-    def update(self, *, may_clone: bool, is_paused: bool = False) -> bool:
+    async def make(self, size: int, pause: Pause | None) -> int:
+        """Copy about `size` bytes, or raise. Return the least ctime of later changes."""
+        title = "a copy of the files that are rewritten"
+        room = CopySize(expected=size, least=size)
+        async with guarding_room(self._target, title, room), self._finishing():
+            return await (self._without_pause() if pause is None else copy_instant(self, pause))
+
+    async def list_directories(self) -> None:
+        """Make a copy that has only frozen directories. That needs no pause."""
+        async with self._finishing():
+            for _ in range(_LISTINGS):
+                await in_watched_thread(self._update, may_clone=False)
+
+    async def rehearse(self) -> float:
+        began = monotonic()
+        await in_watched_thread(self._update, may_clone=True)
+        return monotonic() - began
+
+    async def complete(self) -> str:
+        await in_watched_thread(self._update, may_clone=True, is_paused=True)
+        if await in_watched_thread(self._is_current):
+            return ""
+        return "a process outside of the volume's containers writes to them"
+
+    async def _without_pause(self) -> int:
+        """Wait for two passes that find the same."""
+        await self.rehearse()
+        deadline = monotonic() + PAUSE_SECONDS
+        while True:
+            instant = time.time_ns() - CLOCK_LAG_NS
+            if not await in_watched_thread(self._update, may_clone=False):
+                return instant
+            if monotonic() > deadline:
+                raise FailedPrecondition("they never stopped changing")
+
+    @asynccontextmanager
+    async def _finishing(self) -> AsyncIterator[None]:
+        """Finish the copy after the block's passes. No thread of a pass outlasts the block."""
+        try:
+            yield
+            await uninterrupted(in_watched_thread(self._finish))
+        finally:
+            self._stop.set()
+            await uninterrupted(asyncio.to_thread(self._await_pass))
+
+    def _await_pass(self) -> None:
+        with self._busy:
+            return
+
+    def _update(self, *, may_clone: bool, is_paused: bool = False) -> bool:
         """Make a pass. Return whether it has found anything other than the last one did.
 
         A file that is cloned is not compared, and counts as changed.
         """
-        with self.busy:
+        with self._busy:
             self._may_clone, self._is_paused = may_clone, is_paused
             before, self._listings, self._has_changed = self._listings, {}, False
             room = _MAX_ENTRIES
@@ -98,11 +159,11 @@ class PartialCopy:
                     room -= len(listing.others)
             self._list_frozen(room)
             for inode in _copied_inodes(before) - _copied_inodes(self._listings):
-                (self.target / str(inode)).unlink()
+                (self._target / str(inode)).unlink()
                 self._settled.pop(inode, None)
             return self._has_changed or _entries(before) != _entries(self._listings)
 
-    def is_current(self) -> bool:
+    def _is_current(self) -> bool:
         """Whether no copied file has been written to since the last pass looked at it."""
         for parent, listing in self._listings.items():
             for name, copied in listing.copied.items():
@@ -156,7 +217,7 @@ class PartialCopy:
         is_listed = len(names) <= room
         listing = _Listing(_metadata_of(directory) if is_listed else None, {}, {})
         for name in names if is_listed else own:
-            if self.stop.is_set():
+            if self._stop.is_set():
                 raise Stopped
             path = os.path.join(parent, name)
             try:
@@ -176,27 +237,27 @@ class PartialCopy:
         status = (metadata := _metadata_of(file)).status
         if self._settled.get(status.st_ino) == stamp_of(status):
             return metadata
-        if not self._is_paused and settle(file, status, _SETTLED_SECONDS):
+        if not self._is_paused and settle(file, status, SETTLED_SECONDS):
             self._settled[status.st_ino] = stamp_of(status)
-        copy = os.open(self.target / str(status.st_ino), os.O_RDWR | os.O_CREAT, 0o600)
+        copy = os.open(self._target / str(status.st_ino), os.O_RDWR | os.O_CREAT, 0o600)
         try:
             if self._may_clone and status.st_size and clone(file, copy):
                 self._has_changed = True
             else:
-                self._has_changed |= update_copy(file, copy, self.stop)
+                self._has_changed |= update_copy(file, copy, self._stop)
         finally:
             os.close(copy)
         return metadata
 
-    def finish(self) -> None:
+    def _finish(self) -> None:
         """Build the directories of the last pass, and write `view_program`'s plan."""
         kept: list[tuple[str, str, int]] = []
         covers: list[tuple[str, str]] = []
         listings = self._listings | self._frozen_listings
         for number, (parent, listing) in enumerate(sorted(listings.items())):
-            (staged := self.target / f"directory-{number}").mkdir()
+            (staged := self._target / f"directory-{number}").mkdir()
             for name, metadata in listing.copied.items():
-                os.link(self.target / str(metadata.status.st_ino), staged / name)
+                os.link(self._target / str(metadata.status.st_ino), staged / name)
                 _apply(metadata, staged / name)
                 if listing.metadata is None:
                     covers.append((f"{staged.name}/{name}", os.path.join(parent, name)))
@@ -210,7 +271,7 @@ class PartialCopy:
                 _apply(listing.metadata, staged)
                 covers.append((staged.name, parent))
         for inode in _copied_inodes(self._listings):
-            (self.target / str(inode)).unlink()
+            (self._target / str(inode)).unlink()
         plan = {
             "kept": kept,
             "covers": covers,
@@ -222,11 +283,11 @@ class PartialCopy:
             "frozen": list(self._frozen_listings),
             "began_ns": self._began_ns,
         }
-        (self.target / "plan.json").write_text(json.dumps(plan))
+        (self._target / "plan.json").write_text(json.dumps(plan))
 
     def missed_entries(self) -> list[str]:
         """Return what was deleted or replaced beside the copies before the view was made."""
-        file = self.target / "missed.json"
+        file = self._target / "missed.json"
         missed: list[str] = json.loads(file.read_bytes()) if file.exists() else []
         return [path for path in missed if os.path.dirname(path) in self._listings]
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.backups.files import instant_copy, settled_files
-from agent.backups.files.instant_copy import InstantCopy
+from agent.backups.consistency import instant_copy, whole_copy
+from agent.backups.consistency.whole_copy import WholeCopy
 from shoal.model.errors import FailedPrecondition
 from tests.small_file_system import small_file_system
 
@@ -48,7 +48,7 @@ async def check_copy_after(volume: Path, last_change: Callable[[], object]) -> N
         last_change()
         yield
 
-    await InstantCopy(volume, copy := volume.with_name("copy")).make(paused)
+    await WholeCopy(volume, copy := volume.with_name("copy")).make(paused)
     check_same(volume, copy)
 
 
@@ -59,7 +59,7 @@ async def test_copy_has_the_changes_up_to_the_pause(volume: Path) -> None:
 async def test_copy_that_cannot_catch_up_pauses_nothing(volume: Path, monkeypatch) -> None:
     monkeypatch.setattr(instant_copy, "PAUSE_SECONDS", 0)
     with pytest.raises(FailedPrecondition, match="would pause the service"):
-        await InstantCopy(volume, volume.with_name("copy")).make(pytest.fail)
+        await WholeCopy(volume, volume.with_name("copy")).make(pytest.fail)
 
 
 def add_special_files(volume: Path) -> None:
@@ -70,7 +70,7 @@ def add_special_files(volume: Path) -> None:
 
 async def test_holes_stay_and_pipes_and_devices_are_not_read(volume: Path) -> None:
     add_special_files(volume)
-    await InstantCopy(volume, copy := volume.with_name("copy")).make(nullcontext)
+    await WholeCopy(volume, copy := volume.with_name("copy")).make(nullcontext)
     assert (copy / "table").stat().st_blocks < 1000
     assert (copy / "pipe").is_fifo()
     assert (copy / "null").is_char_device()
@@ -84,13 +84,13 @@ def mapping(volume: Path) -> Iterator[mmap.mmap]:
 
 async def test_copy_has_writes_through_a_mapping(volume: Path, mapping, monkeypatch) -> None:
     """Only the first write to a page changes the file's times."""
-    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
+    monkeypatch.setattr(whole_copy, "SETTLED_SECONDS", 0)
     mapping.write(b"n")
     await check_copy_after(volume, lambda: mapping.write(b"ew"))
 
 
 async def test_copy_has_writes_that_set_no_time_at_all(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
+    monkeypatch.setattr(whole_copy, "SETTLED_SECONDS", 0)
     with small_file_system(tmp_path / "memory", 1) as memory:
         (memory / "copy").mkdir()
         (volume := memory / "volume").mkdir()
@@ -102,7 +102,7 @@ async def test_copy_has_writes_that_set_no_time_at_all(tmp_path: Path, monkeypat
 
 async def test_copy_has_a_directory_that_replaced_another(volume: Path, monkeypatch) -> None:
     """A rename changes no time of the files in the directory."""
-    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
+    monkeypatch.setattr(whole_copy, "SETTLED_SECONDS", 0)
     (volume / "linked/1").write_text("new")
     shutil.copystat(volume / "dropped/1", volume / "linked/1")
 
@@ -126,7 +126,7 @@ async def test_copy_writes_through_no_link_of_an_earlier_pass(volume: Path) -> N
 
 
 async def test_unchanged_file_is_not_copied_during_the_pause(volume: Path, monkeypatch) -> None:
-    monkeypatch.setattr(settled_files, "_SETTLED_SECONDS", 0)
+    monkeypatch.setattr(whole_copy, "SETTLED_SECONDS", 0)
     copy, earlier = volume.with_name("copy") / "linked/1", volume.with_name("earlier")
     await check_copy_after(volume, lambda: earlier.hardlink_to(copy))
     assert copy.samefile(earlier)
