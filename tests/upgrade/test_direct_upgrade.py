@@ -9,13 +9,16 @@ __all__ = ["added_data", "blog", "cluster"]
 
 pytestmark = [*MARKS, pytest.mark.slow]
 
-_WITH_MESH = ("third", "fourth", "fifth", "sixth", "seventh", "eighth")
+_WITH_MESH = ("third", "fourth", "fifth", "sixth", "seventh")
+"""Each stores what it would without a mesh, and more. The rolling upgrade has 0.8's mesh."""
+_PLAIN = ("first", "second", "seventh", "eighth")
+"""Only these have the tunnels of an encrypted network, which are alike from 0.2 to 0.7."""
 
 
 @pytest.mark.parametrize(
     ("release", "network"),
     [
-        *((name, "plain") for name in ("first", "second", *_WITH_MESH)),
+        *((name, "plain") for name in _PLAIN),
         *((name, "mesh") for name in _WITH_MESH),
     ],
     indirect=["release"],

@@ -46,7 +46,7 @@ _PATHS = ("apps/shop/git", "apps/shop/reviews", "apps/blog/backups", "dns", "bac
 
 
 class Site:
-    """Three managers on a LAN. `shop` is deployed from git, and `blog` from a folder."""
+    """Three managers on a LAN, with a mesh. `shop` is from git, and `blog` from a folder."""
 
     def __init__(self, cluster: Cluster, server: GitServer, knot: Knot, folder: Path) -> None:
         self.cluster, self.knot, self.lan = cluster, knot, Lan(cluster, HOSTS)
@@ -130,12 +130,11 @@ class Site:
         return logged(self.cluster, '"reason": "node down"')
 
 
-@pytest.fixture(params=["plain", "mesh"])
-def site(request: pytest.FixtureRequest, fourth: Version, tmp_path: Path) -> Iterator[Site]:
+@pytest.fixture
+def site(fourth: Version, tmp_path: Path) -> Iterator[Site]:
     tool("restic")
-    flags = ["--mesh"] if request.param == "mesh" else []
     with ExitStack() as stack:
-        cluster = stack.enter_context(release_sandbox(fourth, len(HOSTS), 0, *flags))
+        cluster = stack.enter_context(release_sandbox(fourth, len(HOSTS), 0, "--mesh"))
         cluster.load("busybox-latest")
         server = stack.enter_context(git_server(cluster.machine_address))
         knot = stack.enter_context(closing(Knot(cluster.machine_address)))

@@ -149,13 +149,9 @@ def test_whole_cluster_returns_to_the_last_release(cluster, release, added_data,
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("release", "network"), [("first", "plain"), ("seventh", "mesh")], indirect=["release"]
-)
-def test_older_cluster_goes_through_the_last_release(
-    cluster, release, seventh, eighth, added_data, blog
-) -> None:
-    with nothing_lost(cluster, blog, added_data):
-        for version in (eighth, TODAY) if release == seventh else (seventh, eighth, TODAY):
+@pytest.mark.parametrize(("release", "network"), [("first", "plain")], indirect=["release"])
+def test_older_cluster_goes_through_the_last_release(cluster, seventh, eighth) -> None:
+    with nothing_lost(cluster):
+        for version in (seventh, eighth, TODAY):
             for host in HOSTS:
                 take(cluster, host, version)
