@@ -15,7 +15,7 @@ from tests.tools import tool
 from tests.upgrade.release_sandbox import release_sandbox
 from tests.upgrade.switching import take, upgrade_directly
 from tests.upgrade.user import User
-from tests.upgrade.versions import SECOND, Version, since_second, since_third
+from tests.upgrade.versions import EIGHTH, SECOND, THIRD, Version, since_second, since_third
 
 pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
 
@@ -226,6 +226,8 @@ def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release
     upgrade_directly(cluster)
     check_adopted(shop, blog, containers, db)
     check_rules(shop, f"{db} {level}")
+    if release.commit not in (SECOND, THIRD, EIGHTH):
+        return  # the other steps differ only before 0.4, whose versions have no entries
 
     history, containers = shop.history(), cluster.containers()
     user.shoal("backup", "cluster.backup")

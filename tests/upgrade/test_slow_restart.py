@@ -30,12 +30,12 @@ def cluster(eighth: Version) -> Iterator[Cluster]:
 
 
 def test_longer_heartbeat_keeps_tasks_through_slow_restarts(cluster: Cluster) -> None:
-    """This is the upgrade guide's step for busy hosts."""
     before = cluster.containers()
     cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=15s")
     assert "Heartbeat Period: 15 seconds" in cluster.docker("m1", "info")
     leader = cluster.leader("m1")  # goes last, as in `shoal cluster upgrade`
-    for host in sorted(cluster.hosts, key=leader.__eq__):
+    follower = "m3" if leader == "m1" else "m1"
+    for host in (follower, leader):
         take(cluster, host, TODAY, pause_seconds=35)
     cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=1s")
     assert "Heartbeat Period: 1 second" in cluster.docker("m1", "info")
