@@ -3,8 +3,9 @@
 import os
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,11 +19,12 @@ from tests.polling import eventually
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.slow, pytest.mark.timeout(600)]
 
 
-@pytest.fixture(scope="module", params=[(), ("--mesh",)], ids=["lan", "mesh"])
+@pytest.fixture(scope="module")
 def lan(request: pytest.FixtureRequest, images: None) -> Iterator[Lan]:
+    """A parameter is the flags of `shoal sandbox up`."""
     cluster = Cluster(f"v{os.getpid() % 100000}")
     try:
-        cluster.up(1, 2, *request.param)
+        cluster.up(1, 2, *getattr(request, "param", ()))
         cluster.load("demo-web-1")
         with serving(cluster, "w1", "w2") as found:
             yield found
@@ -313,3 +315,31 @@ def test_standby_takes_over_on_an_interface_that_was_created_again(lan: Lan) -> 
     lan.set_availability(first, "drain")
     assert lan.holder_after(first) == second
     lan.set_availability(first, "active")
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        test_unusable_addresses_are_refused_and_change_nothing,
+        test_restarts_and_a_joining_node_do_not_move_the_address,
+        pytest.param(
+            partial(
+                test_lost_holder_is_replaced_and_does_not_take_the_address_back,
+                fault=("kill",),
+                repair=("start",),
+            ),
+            id="lost_holder",
+        ),
+        test_rebooting_holder_fails_no_request,
+        test_two_holders_are_a_problem_until_they_hear_each_other,
+        test_stopped_holder_finishes_its_requests_after_the_move,
+        test_holder_that_is_cut_off_from_the_manager_alone_leaves_one_holder,
+        test_other_machine_with_the_address_is_a_problem,
+        test_address_moves_without_a_manager,
+        test_standby_takes_over_on_an_interface_that_was_created_again,
+    ],
+)
+@pytest.mark.parametrize("lan", [("--mesh",)], ids=["mesh"], indirect=True)
+def test_through_a_mesh(lan: Lan, scenario: Callable[[Lan], None]) -> None:
+    """A mesh changes only the nodes' IP addresses, and the path of their adverts."""
+    scenario(lan)

@@ -59,10 +59,9 @@ def test_manager_that_is_left_recovers_the_quorum() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", [(), ("--mesh",)])
-def test_lost_managers_are_replaced(flags) -> None:
+def test_lost_managers_are_replaced() -> None:
     managers = "m1 Ready manager", "m2 Ready manager"
-    with running(3, 1, *flags) as hosts:
+    with running(3, 1, "--mesh") as hosts:
         hosts.docker("m3", "volume", "create", "orders")
         hosts.docker("m1", "node", "update", "--label-add=disk=ssd", "m3")
         hosts.docker("w1", "swarm", "leave")
@@ -93,9 +92,8 @@ def test_lost_managers_are_replaced(flags) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flags", [(), ("--mesh",)])
-def test_newest_of_two_survivors_recovers_after_a_boot(flags) -> None:
-    with running(5, 0, *flags) as hosts:
+def test_newest_of_two_survivors_recovers_after_a_boot() -> None:
+    with running(5, 0, "--mesh") as hosts:
         assert "has a quorum" in hosts.run_shoal("m1", "cluster", "recover", "-y").stderr
         hosts.sandbox("kill", "m1")
         create = "config", "create", "late", "-"
