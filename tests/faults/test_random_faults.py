@@ -26,6 +26,7 @@ def run_faults(seed, *flags):
         process.wait()
 
 
+@pytest.mark.seeds(0, fresh=1)  # `failed_seeds.txt` has its fixed seed
 def test_guarantees_hold_under_random_faults(seed):
     assert run_faults(seed, "--minutes=5") == 0
 

@@ -86,7 +86,8 @@ def _parts() -> Iterator[tuple[str, tuple[Step, ...]]]:
     for folder in GROUPS:
         for name, files in _divided(folder):
             yield name, _steps(folder, name, files)
-    yield "compose", (pytest_step("compose"),)
+    # Each file has engines of its own, and mostly waits for them.
+    yield "compose", (pytest_step("compose", "-n2", "--dist=loadfile"),)
     for file in sorted((_TESTS / "hosts").glob("test_*.py")):
         name = file.stem.removeprefix("test_").replace("_", "-")
         # These tests print the versions that they ran with.
