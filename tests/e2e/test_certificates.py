@@ -68,8 +68,9 @@ def close_own_port_80(cluster: Cluster, host: str) -> None:
 
 
 def test_each_source_is_served_and_survives_a_locked_manager(
-    pair: Cluster, pebble: Pebble
+    pair: Cluster, pebble: Pebble, pytestconfig: pytest.Config
 ) -> None:
+    """Only the long form locks the manager."""
     pair.docker(
         *("m1", "service", "create", "-d", "--no-resolve-image", "--name", "shop"),
         *("--label", f"shoal.ingress.host={NAME},{LOCAL}", "demo/web:1"),
@@ -98,6 +99,8 @@ def test_each_source_is_served_and_survives_a_locked_manager(
         *map(str, states),
     ]
     assert not subprocess.run(search, capture_output=True, check=False).stdout
+    if not pytestconfig.getoption("full"):
+        return
 
     pair.docker("m1", "swarm", "update", "--autolock=true")
     unlock_key = pair.docker("m1", "swarm", "unlock-key", "-q")

@@ -91,8 +91,9 @@ def inside(cluster: Cluster, host: str, service: str, script: str) -> str:
 
 
 def test_stack_migrates_from_swarm_with_its_data_and_back(
-    hosts: Cluster, swarm: Cluster, tmp_path: Path
+    hosts: Cluster, swarm: Cluster, tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:
+    """Only the long form goes back."""
     manager = f"{hosts.hosts['m1']['address']}:3377"
     assert manager in hosts.docker("m1", "swarm", "init")
     token = hosts.docker("m1", "swarm", "join-token", "-q", "worker")
@@ -125,6 +126,8 @@ def test_stack_migrates_from_swarm_with_its_data_and_back(
     eventually(lambda: runs(hosts), lambda states: states == ["complete"])
     assert "Nothing is left to move" in shoal(hosts, "m1", *words)
     shoal(hosts, "m1", "export", str(tmp_path / "export"))
+    if not pytestconfig.getoption("full"):
+        return
 
     shoal(hosts, "m1", *words, "--back")
     assert not hosts.docker("m1", "service", "ls", "-q")

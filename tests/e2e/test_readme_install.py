@@ -33,7 +33,7 @@ CMD ["httpd", "-f", "-p", "8000", "-h", "/www"]
 """
 
 
-@pytest.fixture(params=[pytest.param("pip", marks=pytest.mark.slow), "uv"])
+@pytest.fixture
 def installed(request, tmp_path: Path) -> Path:
     """Run the README's command in a copy of the checkout, delete that, and return `shoal`."""
     clone, tools, uv = tmp_path / "clone", tmp_path / "tools", Path(sys.prefix, "bin/uv")
@@ -63,10 +63,15 @@ def installed(request, tmp_path: Path) -> Path:
     return tmp_path / "bin/shoal"
 
 
-def test_installed_shoal_creates_a_cluster_and_deploys_on_https(installed, monkeypatch):
+@pytest.mark.parametrize(
+    ("installed", "count"),
+    [pytest.param("pip", 3, marks=pytest.mark.slow, id="pip"), pytest.param("uv", 1, id="uv")],
+    indirect=["installed"],
+)
+def test_installed_shoal_creates_a_cluster_and_deploys_on_https(installed, count, monkeypatch):
     tool("traefik")
     monkeypatch.delenv("PYTHONPATH", raising=False)
-    with running_mesh(3, 0, bare=True) as hosts, ssh_hosts(hosts.plan) as laptop:
+    with running_mesh(count, 0, bare=True) as hosts, ssh_hosts(hosts.plan) as laptop:
         (laptop.home / "bin/shoal").symlink_to(installed)
         found = laptop.run("sh", "-c", "command -v shoal").stdout.strip()
         assert installed.samefile(found)
@@ -75,10 +80,11 @@ def test_installed_shoal_creates_a_cluster_and_deploys_on_https(installed, monke
         project.mkdir()
         compose, image = project / "compose.yaml", "image: nginx"
         compose.write_text(COMPOSE_FILE.replace(image, f"{image}\n    pull_policy: missing"))
-        servers = [hosts.plan.host(name).address for name in ("m1", "m2", "m3")]
+        servers = [hosts.plan.host(name).address for name in hosts.hosts]
 
-        create = CREATE.replace("root@a root@b root@c", "root@m1 root@m2 root@m3")
-        assert "3 managers" in run_line(laptop, create, laptop.home)
+        logins = " ".join(f"root@{name}" for name in hosts.hosts)
+        create = CREATE.replace("root@a root@b root@c", logins)
+        assert f"{count} manager" in run_line(laptop, create, laptop.home)
         assert f"https://{DOMAIN}" in run_line(laptop, DEPLOY, project)
         assert all("demo/web" in visit(laptop, server) for server in servers)
 

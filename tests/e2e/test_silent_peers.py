@@ -170,7 +170,8 @@ def start_slow_page(cluster):
     return lambda: cluster.run("m1", "exec", container, "test", "-e", "/asked").returncode == 0
 
 
-def test_node_avoids_a_silent_manager_and_ends_connections_to_it(site):
+def test_node_avoids_a_silent_manager_and_ends_connections_to_it(site, pytestconfig):
+    """Only the long form waits half a minute for the connections to end."""
     cluster = site.cluster
     is_asked = start_slow_page(cluster)
     waiting = {
@@ -194,6 +195,8 @@ def test_node_avoids_a_silent_manager_and_ends_connections_to_it(site):
     site.await_replicas("w1", "w2")
     assert send_udp() in ({"w1"}, {"w2"})
     assert not ended(waiting) or time.monotonic() - cut_at > 28
+    if not pytestconfig.getoption("full"):
+        return
 
     eventually(lambda: ended(waiting), lambda names: names == waiting.keys(), PATIENCE)
     assert waiting["visitor"].recv(100).startswith(b"HTTP/1.1 502")

@@ -204,6 +204,7 @@ async def learners_in_file(node: Node) -> list[bytes]:
     return re.findall(rb'"peerURLs":\["([^"]+)"\],"isLearner":true', content)
 
 
+@pytest.mark.slow
 async def test_promotions_are_stored_after_a_rolling_upgrade_to_the_packaged_etcd(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
