@@ -88,12 +88,18 @@ def test_release_check_upgrades_from_the_last_release():
     assert getattr(versions, release.LAST.upper()) == last_commit
 
 
-@pytest.mark.parametrize("folder", ["integration", "e2e"])
+@pytest.mark.parametrize("folder", ["contract", "e2e"])
 def test_ci_tier_runs_each_test_in_exactly_one_step(folder):
     steps = [step for step in ci_tier() if f"tests/{folder}" in step.command]
     for is_alone, is_shared in product([False, True], repeat=2):
         marks = {"alone": is_alone, "shared_cluster": is_shared, "slow": False}
         assert sum(eval(step.words()[-1], marks) for step in steps) == 1, (is_alone, is_shared)
+
+
+def test_integration_has_no_test_that_runs_alone():
+    """CI looks for these only in `tests/contract`."""
+    files = Path("tests/integration").rglob("*.py")
+    assert [file for file in files if "mark.alone" in file.read_text()] == []
 
 
 def test_short_tier_and_rest_run_each_test_of_ci_once():

@@ -103,9 +103,11 @@ UNIT = pytest_step("unit", *_UNIT_OPTIONS, folders=["architecture", "properties"
 SIMULATION_OPTIONS = ("-nauto", "--maxschedchunk=2", _PATIENT)
 _SIMULATION = pytest_step("simulation", *SIMULATION_OPTIONS)
 _INTEGRATION = pytest_step("integration", folders=["contract", "integration"])
+_CONTRACT = pytest_step("integration", folders=["contract"])
+"""It has all of that part's tests that run alone. Collecting the others takes long."""
 _E2E = pytest_step("e2e")
 _SERIAL = (
-    *map(alone, (_INTEGRATION, _E2E)),
+    *map(alone, (_CONTRACT, _E2E)),
     *(replace(pytest_step(part), runs_alone=True) for part in ("upgrade", "faults")),
 )
 _MACHINE = pytest_step("machine", "--full")
