@@ -20,7 +20,7 @@ def test_printed_command_rebuilds_indexes_and_ends_the_version_mismatch(shop):  
         dockerfile = f"FROM postgres:17\nENV PG_VERSION=17.9-1.pgdg{debian}+1\n"
         shop.cluster.docker("m1", "build", "-t", f"on-debian:{debian}", "-", stdin=dockerfile)
         shop.declare(17, image=f"on-debian:{debian}")
-        output = shop.shoal("deploy")
+        output = shop.shoal("deploy", "--accept", "database-version")
     # Both images have the same C library, so record the version of another one.
     shop.sql("UPDATE pg_database SET datcollversion = '2.0' WHERE datallowconn")
     assert shop.sql(OUTDATED) == "4"

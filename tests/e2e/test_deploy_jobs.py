@@ -183,6 +183,7 @@ def test_risky_change_waits_before_any_build(source):
         return source.push({"db": db}, volumes={"a": {}, "b": {}})
 
     assert source.deploy(push("a:/a", "b:/b")).changed
+    source.inside("db", "touch /a/rows /b/rows")  # an empty volume may be dropped
     commit = push()
     risks = [risk.message for risk in source.deploy(commit).risks]
     assert (len(risks), "Building" in source.log, len(source.history())) == (2, False, 1)
@@ -201,7 +202,7 @@ def test_variables_of_the_job_reach_no_service_or_build(source):
     ]
     build = {"dockerfile_inline": "FROM busybox\nARG SSL_CERT_FILE\nENV A=$$SSL_CERT_FILE"}
     build |= {"args": names}
-    environment = dict.fromkeys(names) | {"B": "".join(f"${{{name}}}" for name in names)}
+    environment = dict.fromkeys(names) | {"B": "".join(f"${{{name}:-}}" for name in names)}
     files = {"app/.env": "DOCKER_CONFIG=.", "app/config.json": "not JSON"}
     commit = source.push({"web": {"build": build, "environment": environment}}, files)
     assert source.deploy(commit).changed

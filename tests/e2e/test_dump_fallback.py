@@ -58,7 +58,8 @@ def test_files_after_failed_dump_and_last_good_dump_both_restore(
 
 
 def test_postgres_under_another_name_is_dumped_or_else_doubted(app: DatabaseApp) -> None:
-    wrap = """cd /usr/lib/postgresql/15/bin; mv postgres .postgres-wrapped
+    wrap = """cd /usr/lib/postgresql/15/bin
+        [ -e .postgres-wrapped ] || mv postgres .postgres-wrapped
         printf '#!/bin/sh\\nexec %s/.postgres-wrapped "$$@"' $$PWD >postgres; chmod 755 postgres
         exec docker-entrypoint.sh postgres"""
     app.deploy(engine := engines.POSTGRES, entrypoint=["sh", "-c", wrap])

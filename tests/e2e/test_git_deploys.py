@@ -251,7 +251,7 @@ def publish_page(app: GitApp, image: str, folder: Path, page: str) -> None:
 
 
 @pytest.mark.slow
-def test_push_that_changes_a_database_s_password_warns_and_goes_live(site) -> None:
+def test_push_that_changes_a_database_s_password_waits_for_consent(site) -> None:
     store = GitApp(*site, "store")
 
     def files(password: str) -> dict[str, str]:
@@ -260,19 +260,22 @@ def test_push_that_changes_a_database_s_password_warns_and_goes_live(site) -> No
 
     store.repository.push(files("hush-old"))
     store.add()
-    assert store.push(files("hush-new"))["State"] == "deployed"
-    log = store.shoal("git", "logs", "store")
-    assert "keeps the old password" in log
-    assert "hush" not in log
+    assert store.push(files("hush-new"))["State"] == "unconfirmed"
+    refusal = store.sync(status=1)
+    assert "keeps the old password" in refusal
+    assert store.page() == "hush-old"
+
+    output = store.sync("--accept", "database-password")
+    assert "hush" not in refusal + output + store.shoal("git", "logs", "store")
     assert store.page() == "hush-new"
 
 
 @pytest.mark.slow
 def test_build_gets_the_pushed_commit(site) -> None:
-    news = GitApp(*site, "news")
+    radio = GitApp(*site, "radio")
     dockerfile = DOCKERFILE + "ARG SOURCE_COMMIT\nRUN printf %s $SOURCE_COMMIT >/www/commit\n"
-    first = news.repository.push(project("one") | {"Dockerfile": dockerfile})
-    news.add()
-    assert news.page(f"{news.url}/commit") == first
-    second = news.push({"index.html": "two"})["Commit"]["ID"]
-    assert news.page(f"{news.url}/commit") == second != first
+    first = radio.repository.push(project("one") | {"Dockerfile": dockerfile})
+    radio.add()
+    assert radio.page(f"{radio.url}/commit") == first
+    second = radio.push({"index.html": "two"})["Commit"]["ID"]
+    assert radio.page(f"{radio.url}/commit") == second != first

@@ -111,8 +111,9 @@ def test_restore_of_a_file_starts_an_apps_services_in_order_and_judges_them(node
     node.load("busybox-latest")
     common = {"image": "busybox:latest", "pull_policy": "never", "init": True}
     common["volumes"] = ["data:/data"]
-    slow = "[ -e /data/bad ] && exit 1; sleep 3; touch /tmp/up /data/up; exec sleep 999"
-    check = {"test": ["CMD", "test", "-e", "/tmp/up"], "interval": "1s", "start_period": "30s"}
+    mark = "/dev/shm/up"  # a restarted task keeps its other files
+    slow = f"[ -e /data/bad ] && exit 1; sleep 3; touch {mark} /data/up; exec sleep 999"
+    check = {"test": ["CMD", "test", "-e", mark], "interval": "1s", "start_period": "30s"}
     services = {
         "db": common | {"command": ["sh", "-c", slow], "healthcheck": check},
         "web": common
