@@ -1,7 +1,7 @@
 """After a change of any one input, a cached build equals an uncached one.
 
-Each change runs with one of the two protocols. `--full` runs both, on three random projects
-each; `--seed` chooses other projects.
+Each change runs with one of the two protocols. `--full` runs both. `--seed` chooses another
+random project, and `--fresh-seed` adds three.
 """
 
 import io
@@ -38,7 +38,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture(autouse=True)
 def _remove_images(host: Cluster) -> Iterator[None]:
-    """Without it, the long form leaves thousands of images to the next test file."""
+    """Without it, the long form leaves hundreds of images to the next test file."""
     yield
     host.docker("m1", "image", "prune", "-f")
 
@@ -83,7 +83,7 @@ def list_layer(layer: bytes) -> list[Any]:
         ]
 
 
-@pytest.mark.seeds(1, full=3)
+@pytest.mark.seeds(1, fresh=3)
 def test_cached_build_equals_uncached_build(
     host: Cluster, client: BuildKitClient, tmp_path: Path, change: str, protocol: str, seed: int
 ) -> None:
@@ -100,7 +100,7 @@ def test_cached_build_equals_uncached_build(
     assert cached == uncached, dockerfile
 
 
-@pytest.mark.seeds(1, full=3)
+@pytest.mark.seeds(1, fresh=3)
 @pytest.mark.parametrize("protocol", ["buildkit", "classic"])
 def test_changes_of_a_large_copy_replace_few_layers_and_add_none(
     host: Cluster, client: BuildKitClient, tmp_path: Path, protocol: str, seed: int

@@ -75,8 +75,18 @@ def check_copy_under_writes(app: DatabaseApp) -> None:
     assert "later" not in app.inside(f"ls {engine.path}")
 
 
-@pytest.mark.parametrize("layout", LAYOUTS)
-@pytest.mark.parametrize("name", ENGINES)
+# Each engine must tell its files from the others in a project's folder. The kind of volume
+# matters only for the way of the backup: a dump, or a copy of the files.
+@pytest.mark.parametrize(
+    ("name", "layout"),
+    [
+        *((name, "project-folder") for name in ENGINES),
+        ("postgres", "named-volume"),
+        ("postgres", "volume-of-image"),
+        ("sqlite", "named-volume"),
+        ("sqlite", "volume-of-image"),
+    ],
+)
 def test_database_under_writes_is_restored_exactly(
     app: DatabaseApp, name: str, layout: str
 ) -> None:

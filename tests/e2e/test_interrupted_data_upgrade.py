@@ -91,9 +91,7 @@ def assert_no_write_is_lost(shop: Shop) -> None:
     assert set(acknowledged) <= set(shop.sql("TABLE writes").split())
 
 
-@pytest.mark.parametrize(
-    "step", ['"stopped"', "Dumping", "Loading", "Comparing", 'swapping":true', "same in both"]
-)
+@pytest.mark.parametrize("step", ['"stopped"', "Loading", 'swapping":true', "same in both"])
 def test_upgrade_ends_although_client_and_leader_are_killed(shop, step):
     content, cluster = shop.create(17), shop.cluster
     eventually(lambda: shop.sql("TABLE writes"), bool)

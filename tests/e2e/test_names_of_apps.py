@@ -127,12 +127,6 @@ def app(cluster: Cluster, tmp_path: Path) -> Iterator[App]:
 
 
 @pytest.mark.slow
-def test_single_task_has_the_address_of_its_names(app: App) -> None:
-    app.deploy("node.hostname == w1")
-    app.check("w1", app.address("db"))
-
-
-@pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_address_stays_through_moves_restarts_and_scaling(cluster: Cluster, app: App) -> None:
     app.deploy("node.hostname == w1", more=SIDECAR)

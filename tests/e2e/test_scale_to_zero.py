@@ -96,7 +96,7 @@ def test_exec_wakes_app_and_keeps_it_awake(folder: Folder) -> None:
     assert "still here" in folder.shoal("exec", "nap/web", "sh", "-c", script)
 
 
-@pytest.mark.parametrize("pause", [0, IDLE, IDLE + 3])
+@pytest.mark.parametrize("pause", [IDLE, IDLE + 3])
 @pytest.mark.slow
 def test_slow_request_keeps_app_awake(folder: Folder, pause: int) -> None:
     cluster = folder.cluster

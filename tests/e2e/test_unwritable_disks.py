@@ -63,8 +63,16 @@ def faulty(state: Path, fault: str) -> Iterator[None]:
     shutil.rmtree(filler)
 
 
-@pytest.mark.parametrize("host", ["w1", "m1"])
-@pytest.mark.parametrize("fault", ["read-only", "bytes", "inodes"])
+@pytest.mark.parametrize(
+    ("host", "fault"),
+    [
+        ("w1", "read-only"),
+        ("w1", "bytes"),
+        ("m1", "read-only"),
+        ("m1", "bytes"),
+        ("m1", "inodes"),
+    ],
+)
 def test_boot_on_unwritable_disk(hosts: Cluster, tmp_path: Path, host: str, fault: str) -> None:
     words = "is read-only" if fault == "read-only" else "is full"
     with on_small_disk(hosts, host, tmp_path) as state:

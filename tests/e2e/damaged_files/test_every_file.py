@@ -184,8 +184,9 @@ def test_every_row_matches_a_file_of_a_used_host(full_host: UsedHost) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("way", RECORD_DAMAGES)
+@pytest.mark.parametrize("way", [way for way in RECORD_DAMAGES if way != "list"])
 def test_every_kind_of_file_costs_only_its_own_object(full_host: UsedHost, way: str) -> None:
+    """The way "null" stands for "list" too: both are valid JSON of the wrong type."""
     full_host.await_copies()
     trial = Trial(full_host)
     try:

@@ -1,4 +1,4 @@
-"""What clustered software goes through: an update, a drain, and the loss of each node.
+"""What clustered software goes through: an update, a drain, and the loss of nodes.
 
 The client runs in the app, because members tell their clients names that resolve only there.
 """

@@ -107,7 +107,7 @@ def test_etcd_keeps_its_quorum_and_every_write(tmp_path):
         assert "OK" in example.shoal("exec", "etcd1", "etcdctl", "put", "greeting", "hello")
         etcd.update_settings()
         etcd.drain("w1")
-        for node in example.nodes:
+        for node in ("m1", "w2"):  # one of them has the leader after the drain
             etcd.cut_power(node)
         etcd.fail_to_deploy("ETCD_ELECTION_TIMEOUT: never")
         etcd.check()

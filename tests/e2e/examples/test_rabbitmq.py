@@ -29,5 +29,5 @@ def test_rabbitmq_keeps_its_quorum_and_every_confirmed_message(tmp_path):
         rabbitmq.update("rabbitmq.conf", setting, f"consumer_timeout = 123000\n{setting}")
         assert "123000" in rabbitmq.execute("rabbit3", "rabbitmqctl", "environment").stdout
         rabbitmq.drain("w1")
-        for node in example.nodes:
+        for node in ("m1", "w2"):  # one of them has the queue's leader after the drain
             rabbitmq.cut_power(node)
