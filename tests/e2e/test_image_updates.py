@@ -84,7 +84,7 @@ def running_wiki(node: Cluster, tmp_path: Path) -> Iterator[Wiki]:
         node.sandbox("down")
 
 
-def test_moved_tag_is_updated_by_command_and_on_a_schedule(wiki: Wiki) -> None:
+def test_moved_tag_is_updated_without_the_project_and_the_login(wiki: Wiki) -> None:
     wiki.publish("one")
     wiki.write(web=wiki.image)
     wiki.shoal(f"deploy -f {wiki.file} --name wiki")
@@ -95,11 +95,18 @@ def test_moved_tag_is_updated_by_command_and_on_a_schedule(wiki: Wiki) -> None:
     assert wiki.release() == "one"
     assert '"succeeded"' in wiki.shoal("update wiki/web --json")
     assert wiki.release() == "two"
+    assert "wiki is up to date" in wiki.shoal("update wiki")
 
-    wiki.publish("three")
+
+@pytest.mark.slow
+def test_moved_tag_is_updated_on_a_schedule(wiki: Wiki) -> None:
+    wiki.publish("one")
+    wiki.write(web=wiki.image)
+    wiki.shoal(f"deploy -f {wiki.file} --name wiki")
+    wiki.publish("two")
     wiki.schedule()
     wiki.await_scheduled_update("deployed")
-    assert wiki.release() == "three"
+    assert wiki.release() == "two"
     assert "wiki is up to date" in wiki.shoal("update wiki")
 
 

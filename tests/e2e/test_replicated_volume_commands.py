@@ -26,7 +26,9 @@ services:
     command: sleep 100000
     stop_signal: SIGKILL
     volumes: [data:/data]
-    deploy: {placement: {constraints: [node.role==worker]}}
+    deploy:
+      placement: {constraints: [node.role==worker]}
+      update_config: {monitor: 1s}
 volumes:
   data: {labels: {%s}}
 """
