@@ -419,6 +419,7 @@ def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None
         shoal_routes.REQUEST_SEARCH,  # so no request is recorded
         shoal_routes.REPLICATED_VOLUME_LIST,  # none exists here; a unit test has its filter
         shoal_routes.RUNNING_COPIES,  # likewise
+        shoal_routes.FILES_LAYERS,  # it answers only about the layers that the request names
         *(git_routes.SOURCE_LIST, git_routes.REVIEW_LIST),  # nor do these
     }
     with_execs(world)
