@@ -123,6 +123,7 @@ async def test_damaged_file_costs_only_its_image(host, kind, way):
     assert not [*(host.images / "layers").iterdir(), *(host.images / "blobs/sha256").iterdir()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["configuration", "manifest", "layer blob"])
 async def test_damaged_image_is_not_passed_on_and_can_be_removed(host, kind):
     image = host.store.find(host.name)
@@ -137,6 +138,7 @@ async def test_damaged_image_is_not_passed_on_and_can_be_removed(host, kind):
     await host.saved("own:1")
 
 
+@pytest.mark.slow
 async def test_load_in_another_compression_ends_the_report(host):
     WAYS["cut"](file_of(host, "layer blob"))
     assert (await host.start()).problems()
@@ -145,6 +147,7 @@ async def test_load_in_another_compression_ends_the_report(host):
     await host.saved(host.name)
 
 
+@pytest.mark.slow
 async def test_image_without_configuration_is_missing_for_new_containers(host):
     WAYS["zeroed"](file := file_of(host, "configuration"))
     store = (await host.start()).store
@@ -153,6 +156,7 @@ async def test_image_without_configuration_is_missing_for_new_containers(host):
         await store.trust.check(host.name)
 
 
+@pytest.mark.slow
 async def test_container_keeps_shared_layer_of_image_without_configuration(host):
     image = host.store.find(host.name)
     for file in [file_of(host, kind) for kind in ("configuration", "manifest")]:
@@ -184,6 +188,7 @@ async def test_images_are_kept_when_catalog_and_its_copy_are_lost(host, way):
     assert not host.problems()
 
 
+@pytest.mark.slow
 async def test_mounted_layer_is_kept_when_nothing_else_is_left(host, tmp_path):
     (merged := tmp_path / "merged").mkdir()
     lower = f"lowerdir={host.layer(TOP)}:{host.layer(BASE)}"
@@ -199,6 +204,7 @@ async def test_mounted_layer_is_kept_when_nothing_else_is_left(host, tmp_path):
         libc.detach_mount(merged)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "more"), [("many", 40), ("with space", 1)])
 async def test_mounted_layer_is_kept_however_the_overlay_names_it(tmp_path, name, more):
     host = await Host(tmp_path / name).start()
@@ -215,6 +221,7 @@ async def test_mounted_layer_is_kept_however_the_overlay_names_it(tmp_path, name
         rootfs.unmount(tmp_path / "fs")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["catalog", "catalog copy"])
 async def test_flipped_bit_in_a_name_is_corrected(host, kind):
     file = file_of(host, kind)
@@ -231,6 +238,7 @@ async def test_catalog_of_later_version_is_not_rebuilt(host):
     assert host.blob(sha(OWN)).exists()
 
 
+@pytest.mark.slow
 async def test_damaged_blob_counts_as_lost_when_it_cannot_be_moved(host):
     (host.state / "damaged").touch()
     WAYS["zeroed"](file := file_of(host, "layer blob"))
