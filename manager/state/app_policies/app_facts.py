@@ -1,4 +1,4 @@
-"""What the lifecycle rules need to know about a whole app. Pure."""
+"""What the policies need to know about a whole app. Pure."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
