@@ -10,11 +10,11 @@ import random
 import socket
 from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import NoReturn
-from urllib.parse import urlsplit
 
 import msgspec
 
 from agent.ingress.check_history import Check, CheckHistory
+from agent.ingress.silent_servers import task_servers
 from agent.network.connections.half_open import Answer, Target, probe_ports
 from agent.network.desired_state import GatewayNetwork
 from agent.network.link_plan import gateway_of
@@ -23,7 +23,7 @@ from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.model.api.node_checks.ingress_checks import IngressReport, PathPart
-from shoal.model.ingress.delivery import TO_MANAGERS, Routing
+from shoal.model.ingress.delivery import Routing
 from shoal.model.ingress.domain_label import INGRESS_PORTS
 
 PAUSE_SECONDS, _PAUSE_AFTER_FAILURE_SECONDS = 15.0, 3.0
@@ -61,7 +61,7 @@ class PathChecks:
         self._ingress = ingress
         self._clock = clock
         self._history = CheckHistory()
-        self._tasks: tuple[object, Mapping[Check, Target]] = (None, {})
+        self._tasks: tuple[Routing | None, Mapping[Check, Target]] = (None, {})
         self.report = IngressReport()
 
     async def run(self) -> NoReturn:
@@ -82,7 +82,7 @@ class PathChecks:
             from_proxy = {
                 Check(PathPart.PORT, port=port): (address, port) for port in WEB_PORTS
             }
-            from_proxy |= self._task_ports(proxy.routing, ingress.network)
+            from_proxy |= self._task_ports(proxy.routing)
             states = {PathPart.TRAEFIK: proxy.is_silent, PathPart.ROUTES: proxy.has_old_routes}
             answers = {
                 Check(s): Answer.NONE if bad else Answer.OPEN for s, bad in states.items()
@@ -99,34 +99,13 @@ class PathChecks:
         self._history.add(answers, began, timestamp)
         self.report = self._history.report()
 
-    def _task_ports(
-        self, routing: Routing | None, network: GatewayNetwork
-    ) -> Mapping[Check, Target]:
+    def _task_ports(self, routing: Routing | None) -> Mapping[Check, Target]:
         """Return the tasks in random order, so that nodes check different ones at a time."""
-        if self._tasks[0] != (routing, network):
-            targets = list(routed_tasks(routing, network)) if routing else []
+        if self._tasks[0] != routing:
+            targets = [target for _, target in task_servers(routing)] if routing else []
             random.shuffle(targets)
-            self._tasks = (routing, network), {Check(PathPart.TASK, *t): t for t in targets}
+            self._tasks = routing, {Check(PathPart.TASK, *t): t for t in targets}
         return self._tasks[1]
-
-
-def routed_tasks(routing: Routing, network: GatewayNetwork) -> set[Target]:
-    """Return the tasks that get requests. A route's URL outside the cluster is left alone."""
-    nodes = {network.underlay, *(peer.underlay for peer in network.peers)}
-    found = set()
-    for service in routing.http.get("services", {}).values():
-        balancer = service.get("loadBalancer", {})
-        if balancer.get("serversTransport") == TO_MANAGERS:
-            continue
-        for server in balancer.get("servers", ()):
-            try:
-                url = urlsplit(server["url"])
-                address, port = url.hostname, url.port
-            except ValueError:  # a user's `server.url`, never a task's
-                continue
-            if address and port and ((address, port) in routing.backends or address in nodes):
-                found.add((address, port))
-    return found
 
 
 def _peer_ports(ingress: Ingress) -> Iterator[tuple[Check, Target]]:

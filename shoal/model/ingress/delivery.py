@@ -46,7 +46,7 @@ class Routing(msgspec.Struct, frozen=True, kw_only=True):
         held: URL schemes of the backends whose requests wait for a task to start.
         wakes: for the held backends of services that scale to zero, the service that a request
             wakes.
-        tasks: the name of the task at each server's `IP:PORT`, for recorded requests.
+        tasks: the name of the task at each server's `IP:PORT`. Other servers are no tasks.
     """
 
     on: bool = True

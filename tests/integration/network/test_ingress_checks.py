@@ -10,7 +10,8 @@ from typing import NamedTuple
 
 import pytest
 
-from agent.ingress.path_checks import Ingress, PathChecks, ServingProxy, routed_tasks
+from agent.ingress.path_checks import Ingress, PathChecks, ServingProxy
+from agent.ingress.silent_servers import task_servers
 from agent.network.proxy_access import route_through_gateway
 from shoal.common.clock import SystemClock
 from shoal.common.linux.netns import in_namespace
@@ -44,7 +45,8 @@ class Site(NamedTuple):
 
 def routing_to(*urls: str, backends=()) -> Routing:
     balancer = {"loadBalancer": {"servers": [{"url": url} for url in urls]}}
-    return Routing(http={"services": {"web": balancer}}, backends=frozenset(backends))
+    tasks = {f"{address}:{port}": "web.1" for address, port in backends}
+    return Routing(http={"services": {"web": balancer}}, tasks=tasks)
 
 
 @contextmanager
@@ -160,9 +162,7 @@ async def test_program_that_stopped_listening_refuses(site: Site) -> None:
     assert await site.failed() == {"task b!"}
 
 
-def test_only_the_clusters_own_addresses_are_checked() -> None:
-    on_host = f"http://{ADDRESSES['b']}:81"
-    urls = ("http://10.98.1.5:80", on_host, "http://192.0.2.1:80", "https://a.test", "http://[")
+def test_only_the_addresses_of_tasks_are_checked() -> None:
+    urls = ("http://10.98.1.5:80", "http://192.0.2.1:80", "https://a.test", "http://[")
     routing = routing_to(*urls, backends=[("10.98.1.5", 80), ("10.98.1.5", 9000)])
-    found = routed_tasks(routing, gateway_network("a"))
-    assert found == {("10.98.1.5", 80), (ADDRESSES["b"], 81)}
+    assert list(task_servers(routing)) == [("web", ("10.98.1.5", 80))]
