@@ -90,18 +90,19 @@ def _of_service(
     view: View, app: str, service: Service, stored: Collection[str], rolled_back: Iterable[str]
 ) -> tuple[str, ...]:
     rejected, present = dict.fromkeys(stored, True), image_of(service.spec)
-    earlier: list[str] = []
+    last_image, last_outcome = "", Outcome.TRYING
     for entry, image in written_images(view, service):
-        if earlier and image != earlier[-1]:
-            if entry.by is Writer.UNDO:
-                rejected[earlier[-1]] = True
-            elif entry.outcome in _FAILURES:
+        if last_image and image != last_image:
+            if entry.by is not Writer.UNDO and entry.outcome in _FAILURES:
                 rejected[image] = True
+            # A backend that goes back with another service's canary has not failed.
+            elif entry.by is Writer.UNDO and last_outcome in _FAILURES:
+                rejected[last_image] = True
         # The journal may show that an image worked, but no longer that it was rolled back.
         may_return = image not in stored or image == present
         if entry.outcome is Outcome.WORKED and image in rejected and may_return:
             rejected[image] = False
-        earlier.append(image)
+        last_image, last_outcome = image, entry.outcome
     canary = view.keyed(Canary, service.id)
     if canary is not None and canary.has_failed and not _has_ended_with_another(canary):
         version = view.keyed(AppVersion, f"{app}/{canary.app_version}")

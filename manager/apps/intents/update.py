@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, AppSpec, Condition, Dependency
 from manager.apps.desired_state.followed_tags import Fixed, FollowedTag
 from manager.apps.history.rejected_images import has_failed, rejected_images, skipped_images
+from manager.apps.history.versions import stored_versions
 from manager.apps.intents.kinds import UpdateImages
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.services.service_specs import named, without_platforms
@@ -78,6 +79,7 @@ class UpdateChoice:
         specs: dict[str, ServiceSpec] = {}
         skipped: set[str] = set()
         rejected = skipped_images(self._view, self._app)
+        unwanted = rejected | self._tried_with(rejected, pinned)
         for name in filter(self._chosen.__contains__, self._waits):
             (running,) = named(self._view, [self._services[name].spec])
             image = image_of(pinned.get(name, running))
@@ -85,7 +87,7 @@ class UpdateChoice:
                 continue
             failed = (job for job in self._jobs(name) if job not in specs)
             if self._is_scheduled and (
-                image in rejected
+                image in unwanted
                 or any(job in skipped or self._runs_rejected_image(job) for job in failed)
             ):
                 skipped.add(name)
@@ -101,6 +103,16 @@ class UpdateChoice:
             checked=frozenset(self._chosen),
             skipped=frozenset(skipped),
         )
+
+    def _tried_with(self, rejected: set[str], pinned: Mapping[str, ServiceSpec]) -> set[str]:
+        """Return the images of each version that had a rejected image whose tag is still there.
+
+        A worker that was skipped after a failed canary may need that service's new release.
+        """
+        current = rejected.intersection(map(image_of, pinned.values()))
+        versions = stored_versions(self._view, self._app)
+        tried = (set(map(image_of, version.services.values())) for version in versions)
+        return {image for images in tried if images & current for image in images}
 
     def is_rolled_back(self, spec: ServiceSpec) -> bool:
         return image_of(spec) in self._rolled_back

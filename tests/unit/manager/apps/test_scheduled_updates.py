@@ -365,3 +365,21 @@ async def test_withdrawn_tag_holds_back_only_services_that_need_it(shop: AppClus
     assert "`shoal update shop/api`" in alert(shop)
     assert "Nothing was changed in api, migrate" in alert(shop)
     assert (await update(shop, "api")).changed
+
+
+@with_canaries
+async def test_services_of_a_failed_update_wait_for_its_fix(cluster: CanaryCluster) -> None:
+    shop, names = cluster.shop, ("web", "api", "worker")
+    site = web("web") | WEB | {"depends_on": {"api": {"condition": "service_started"}}}
+    await shop.deploy(
+        project(web=site, api=WEB | {"image": "api"}, worker=WEB | {"image": "worker"})
+    )
+    cluster.is_bad = lambda spec: content_of(image_of(spec)) == "bad"
+    shop.moved = {"web": "bad", "api": "newapi", "worker": "newworker"}
+    for _ in range(2):
+        await run_schedule(shop, 90)
+        assert contents(shop, *names) == list(names)
+        assert "has failed" in alert(shop)
+    shop.moved["web"] = "fixed"
+    await run_schedule(shop, 120)
+    assert (contents(shop, *names), alert(shop)) == (["fixed", "newapi", "newworker"], "")
