@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.ingress.probes.service_probes import ProbeTarget, probe
 from manager.ingress.probes.site_map import SiteMap
@@ -131,3 +132,23 @@ async def test_check_follows_no_redirect_that_another_app_would_get(
     site.add("other_web", foreign)
     assert (await site.check()).status == 302
     assert [path for _, path in site.received if path == "/admin"] == []
+
+
+@pytest.mark.parametrize(("had_login", "is_refused"), [(True, False), (False, True)])
+async def test_403_behind_forward_auth_is_a_refusal_only_if_the_routes_are_new(
+    site, had_login, is_refused
+):
+    site.pages = {"/": 403, "/verify": 200}
+    site.add("shop_auth", "auth.test")
+    labels = {
+        "routers.web.middlewares": "sso",
+        "middlewares.sso.forwardauth.address": f"http://shop_auth:{site.port}/verify",
+    }
+    earlier = site.add("shop_web", "a.test", (OLD,), labels if had_login else {}).spec
+    service = replace(site.add("shop_web", "a.test", (OLD,), labels), previous_spec=earlier)
+    site.apps.view.put(service)
+    await site.load()
+    port, map_of_site = site.traefik.ports["http"], SiteMap(site.apps.view, service)
+    found = await probe(ProbeTarget("m1", "127.0.0.1", port, "http://a.test", site=map_of_site))
+    assert (found.status, found.is_refused) == (403, is_refused)
+    assert ("a.test", "/") in site.received
