@@ -93,5 +93,8 @@ def test_error_is_shown_as_toast_after_its_dialog_was_hidden(dashboard: Dashboar
     expect(dashboard.dialog).to_have_count(0)
     held[0].continue_()
     expect(page.locator(".toast.bad")).to_contain_text("password")
+    page.evaluate("scrollTo(0, document.documentElement.scrollHeight)")
+    content, toast = dashboard.main.bounding_box(), page.locator(".toast.bad").bounding_box()
+    assert toast["y"] >= content["y"] + content["height"] - 1  # it covers no control
     page.locator(".toast.bad").get_by_role("button", name="Dismiss").press("Enter")
     expect(page.locator(".toast.bad")).to_have_count(0)

@@ -22,7 +22,13 @@ const ROWS = "tbody tr[aria-rowindex], article, .timeline li, .log-line";
 export function App() {
   const user = useStore(session);
   const { parts } = useStore(place);
-  return user && parts[0] !== "login" ? <Frame key={user.token} parts={parts} /> : <Login />;
+  if (!user || parts[0] === "login") return <Login />;
+  return (
+    <>
+      <Frame key={user.token} parts={parts} />
+      <Toasts />
+    </>
+  );
 }
 
 function Frame({ parts }: ViewProps) {
@@ -51,7 +57,6 @@ function Frame({ parts }: ViewProps) {
         <CurrentView key={subject} parts={parts} />
       </main>
       <Questions />
-      <Toasts />
     </div>
   );
 }
