@@ -28,6 +28,7 @@ from datetime import datetime
 from typing import Annotated, Any
 
 from msgspec import Meta, field
+from msgspec.structs import force_setattr
 
 from shoal.model.api.apps.canaries import CanaryOptions, CanaryStatus
 from shoal.model.api.apps.review_apps import ReviewStatus
@@ -39,6 +40,7 @@ from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.warnings import ChangeWarning, Note, notes_of, warning_notices
 from shoal.model.autoscaling.api import ScalingStatus
+from shoal.model.docker_errors import in_own_words
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
 
@@ -442,6 +444,10 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
     enabled_ingress: bool = False
     is_verified: bool = False
     lacks_files: bool = False
+
+    def __post_init__(self) -> None:
+        """A summary may quote the error for a lost quorum, which has Swarm's words."""
+        force_setattr(self, "summary", in_own_words(self.summary))
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):
