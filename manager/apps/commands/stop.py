@@ -98,6 +98,8 @@ class Stop:
             error = taken_over(lost)
         if self._late and not error:
             error = f"tasks of {first_names(self._late, _NAMED)} are still stopping"
+        if not error and self._kind is CommandKind.STOP:  # a removal does not wait for a node
+            error = self._why_unconfirmed()
         for notice in self._notices():
             await send(DeployEvent.of(notice))
         summary = f"Stopped {self._subject}"
@@ -230,20 +232,27 @@ class Stop:
             for task in self._memory.tasks_of_service(self._services[name].id)
         )
 
+    def _why_unconfirmed(self) -> str:
+        """Name the services that may still run where no agent answers; "" without any."""
+        view = self._memory
+        missed = {
+            (short_name(service.spec), node.name)
+            for service in self._services.values()
+            for task in view.tasks_of_service(service.id)
+            if not task.ended and task.node_id and unreachable(view, task)
+            if (node := view.node(task.node_id)) is not None
+        }
+        if not missed:
+            return ""
+        services, nodes = (sorted(set(names)) for names in zip(*missed, strict=True))
+        return (
+            f"{first_names(services, _NAMED)} may still run on {first_names(nodes, _NAMED)},"
+            " which Shoal cannot reach. The stop is stored, and a node carries it out when it"
+            f" returns. If a node is lost for good, run `shoal node rm {nodes[0]}`"
+        )
+
     def _notices(self) -> Iterator[Note]:
         view = self._memory
-        for service in self._services.values():
-            nodes = {
-                node.name
-                for task in view.tasks_of_service(service.id)
-                if not task.ended and task.node_id and unreachable(view, task)
-                if (node := view.node(task.node_id)) is not None
-            }
-            if nodes:
-                yield ChangeWarning(
-                    f"{short_name(service.spec)} may still run on {', '.join(sorted(nodes))},"
-                    " which does not respond; it stops when the node returns"
-                )
         for service in view.services():
             labels, tasks = service.spec.labels, view.tasks_of_service(service.id)
             is_run = is_one_off(labels) and app_of(labels) == self._app

@@ -150,17 +150,19 @@ def test_drain_waits_for_its_forecast(cluster, dashboard, look):
     assert cluster.docker("m1", "node", "inspect", "-f{{.Spec.Availability}}", "w2") == "active"
 
 
-def test_stop_that_misses_a_node_stays_a_warning(folder, dashboard, look):  # noqa: F811
+def test_stop_that_misses_a_node_fails(folder, dashboard, look):  # noqa: F811
     cluster, on_w2 = folder.cluster, {"placement": {"constraints": ["node.hostname==w2"]}}
     deploy(folder, "far", "--no-canary", deploy=updates(monitor="1ms") | on_w2)
     dashboard.go("/stacks/cafe")
     cluster.sandbox("link", "w2", "down")
     try:
         dashboard.press("Stop")
-        dashboard.submit(SLOW_MS)
-        dashboard.page.wait_for_timeout(6000)  # a success is gone by then
+        dashboard.dialog.locator("[type=submit]").click()
+        expect(dashboard.dialog).to_contain_text(
+            "has not stopped yet: web may still run on w2", timeout=SLOW_MS
+        )
         look("cut-off")
-        dismiss_warning(dashboard, "Stopped cafe", "web may still run on w2")
+        dashboard.page.keyboard.press("Escape")
     finally:
         cluster.sandbox("link", "w2", "up")
         eventually(lambda: cluster.node_state("m1", "w2").lower(), "ready".__eq__)

@@ -4,6 +4,7 @@ import asyncio
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.api_views.app import app_status
 from manager.apps.commands.start import Start
@@ -14,10 +15,13 @@ from manager.apps.services.service_risks import stop_risks
 from manager.cluster_objects.services import ServiceUpdate
 from manager.monitoring.problems.service_state import standing_of
 from manager.state.app_policies.dependencies import stored_dependencies
+from manager.store.read_barrier import NO_LEADER
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.changes import Delete, Update
+from shoal.model.errors import InvalidArgument, NotFound, Unavailable
+from shoal.model.states import NodeState
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import web, with_canaries
@@ -324,3 +328,41 @@ async def test_new_migration_job_stays_protected_after_its_deploy_has_timed_out(
     assert (cluster.versions()[2], len(cluster.running("migrate"))) == ("failed", 1)
     [risk] = stop_risks(cluster.memory, [cluster.service("migrate")])
     assert "may be importing or migrating" in risk.message
+
+
+@simulated
+async def test_stop_fails_while_a_task_may_run_on_a_lost_node(cluster):
+    on_w1 = {"placement": {"constraints": ["node.hostname==w1"]}}
+    await cluster.deploy(project(db="db", web={**after("web", "db"), "deploy": on_w1}))
+    node = next(node for node in cluster.memory.nodes() if node.hostname == "w1")
+    report = cluster.report
+
+    async def report_unless_lost(task, *status):
+        if task.node_id != node.id:
+            await report(task, *status)
+
+    cluster.report = report_unless_lost
+    await cluster.manager.write(Update(replace(node, state=NodeState.DOWN)))
+    for _ in range(2):
+        verdict = await stop(cluster)
+        assert not verdict.succeeded
+        assert verdict.summary.startswith("shop has not stopped yet: web may still run on w1")
+    assert not cluster.running("db")
+    assert (await stop(cluster, "db")).succeeded
+    await cluster.manager.write(Delete(cluster.memory.node(node.id)))
+    assert (await stop(cluster)).succeeded
+
+
+@simulated
+async def test_verdict_explains_a_lost_quorum_in_shoals_words(cluster):
+    await cluster.deploy(project(web="web"))
+    barrier = cluster.manager.operations.barrier
+    wait = barrier.wait
+
+    async def refuse():
+        barrier.wait = wait
+        raise Unavailable(NO_LEADER)
+
+    barrier.wait = refuse
+    verdict = await restart(cluster)
+    assert "has failed: the managers have no quorum" in verdict.summary
