@@ -1,4 +1,7 @@
-"""Encodes queries for addresses and name servers, and reads their responses. Pure."""
+"""Encodes queries for addresses and name servers, and reads their responses. Pure.
+
+The manager does not import dnspython for this, because that would take 3 MB of memory for good.
+"""
 
 import struct
 from ipaddress import IPv4Address, IPv6Address
