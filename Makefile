@@ -10,7 +10,7 @@ $(BIN)/pytest: ; @echo 'The development tools are not installed in .venv. Run `m
 
 format: ; $(BIN)/ruff format . && $(BIN)/ruff check --fix .
 lint: ; $(BIN)/ruff format --check . && $(BIN)/ruff check .
-types: ; $(BIN)/mypy
+types: ; $(BIN)/mypy && $(BIN)/ty check
 arch: ; $(BIN)/lint-imports && $(BIN)/pytest -q tests/architecture
 unit: ; $(BIN)/pytest -q -n auto $(wildcard tests/unit tests/properties)
 test: ; ./scripts/test

@@ -8,10 +8,11 @@ import json
 import re
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import reduce
 from pathlib import Path
+from types import FunctionType
 from typing import Any, NamedTuple
 
 import msgspec
@@ -39,7 +40,7 @@ class Row:
         person: why only a person can act. `cause` then returns what that person does.
     """
 
-    cause: Callable[[Any], Awaitable[Any]]
+    cause: FunctionType
     kind: ProblemKind
     prefix: str
     first: str

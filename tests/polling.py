@@ -124,7 +124,7 @@ class _Wait:
 
 def _source(function: Callable) -> str:
     """Return the text of a lambda, or the name of another function."""
-    if getattr(function, "__name__", "") == "<lambda>":
+    if inspect.isfunction(function) and function.__name__ == "<lambda>":
         code = function.__code__
         return _lambdas(code.co_filename).get((code.co_firstlineno, code.co_argcount), "lambda")
     return getattr(function, "__qualname__", None) or repr(function)

@@ -43,23 +43,23 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         metafunc.parametrize("seed", _seeds(metafunc.definition))
 
 
-def pytest_runtest_setup(item: pytest.Item) -> None:
+def pytest_runtest_setup(item: pytest.Function) -> None:
     if _uses_hypothesis(item):
         import hypothesis  # the emulated machines do not have it
 
         hypothesis.seed(item.callspec.params["seed"])(item.obj)
 
 
-def _uses_hypothesis(test: pytest.Item) -> bool:
+def _uses_hypothesis(test: pytest.Function) -> bool:
     return getattr(test.obj, "is_hypothesis_test", False)
 
 
-def _marker(test: pytest.Item) -> pytest.Mark | None:
+def _marker(test: pytest.Function) -> pytest.Mark | None:
     default = pytest.mark.seeds(1, fresh=3).mark if _uses_hypothesis(test) else None
     return test.get_closest_marker("seeds", default)
 
 
-def _seeds(test: pytest.Item) -> list[int]:
+def _seeds(test: pytest.Function) -> list[int]:
     option = test.config.option
     if option.seed is not None:
         return [option.seed]
@@ -70,25 +70,25 @@ def _seeds(test: pytest.Item) -> list[int]:
     return sorted({*(more or _fixed_seeds(test)), *_kept_seeds(test), *fresh})
 
 
-def _count(test: pytest.Item, kind: str) -> int:
+def _count(test: pytest.Function, kind: str) -> int:
     marker = _marker(test)
     return marker.kwargs.get(kind, marker.args[0])
 
 
-def _fixed_seeds(test: pytest.Item) -> range:
+def _fixed_seeds(test: pytest.Function) -> range:
     return range(_count(test, "full" if test.config.option.full else "usual"))
 
 
-def _kept_seeds(test: pytest.Item) -> list[int]:
+def _kept_seeds(test: pytest.Function) -> list[int]:
     return failed_seeds(test.config.rootpath).get(_name(test), [])
 
 
-def _name(test: pytest.Item) -> str:
+def _name(test: pytest.Function) -> str:
     return test.nodeid.partition("[")[0]
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport(item: pytest.Item):
+def pytest_runtest_makereport(item: pytest.Function):
     report = yield
     if report.failed and report.when == "call" and _marker(item):
         seed = item.callspec.params["seed"]

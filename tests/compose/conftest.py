@@ -4,6 +4,7 @@ import os
 import subprocess
 from collections.abc import Generator, Iterator
 from itertools import count
+from typing import Any
 
 import pytest
 
@@ -21,10 +22,11 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
+def pytest_runtest_call(item: pytest.Function) -> Generator[None]:
     """Give the verdict as a part of the test, so that no test can forget it."""
     yield
-    item.funcargs["project"].check()
+    project: Any = item.funcargs["project"]
+    project.check()
 
 
 @pytest.fixture(scope="module")

@@ -7,6 +7,7 @@ as an app of its own. `-rP` also shows the commands' output and the visits of ro
 import os
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from typing import Any
 
 import pytest
 
@@ -50,7 +51,7 @@ def runs(
     nodes: Cluster, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Runs]:
     """Start the selected edits; the slow ones first, so that all end at about the same time."""
-    items = [item for item in request.session.items if item.path == request.path]
+    items: list[Any] = [item for item in request.session.items if item.path == request.path]
     edits = [item.callspec.params["edit"] for item in items if hasattr(item, "callspec")]
     edits = edits or EDITS  # only the test of all rows is selected
     pool, started = ThreadPoolExecutor(APPS_AT_ONCE), {}

@@ -90,7 +90,7 @@ def test_files_are_listed_and_copied_from_the_chosen_backup(cluster, laptop, tmp
 def damaged_photo(laptop):
     """Change a byte near the end of the photo's data in the storage."""
     data = laptop.folder.parent / f"backups/volumes/{APP}_photos/data"
-    pack = max(data.glob("*/*"), key=os.path.getsize)
+    pack = max(data.glob("*/*"), key=lambda file: file.stat().st_size)
     intact = pack.read_bytes()
     changed = bytearray(intact)
     changed[-10_000] ^= 1

@@ -22,10 +22,10 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 EDGE = "w1"
 
 
-class Site:
+class Site[C: Cluster]:
     """The service `site` at https://site.test, with a task on the ingress host and on m1."""
 
-    def __init__(self, cluster: Cluster, ca: Path) -> None:
+    def __init__(self, cluster: C, ca: Path) -> None:
         self.cluster = cluster
         self.ca = ca
 

@@ -6,6 +6,7 @@ from functools import partial
 import pytest
 
 from tests.e2e.cluster import build_images, container_of, pid_of
+from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.test_ingress import EDGE, Site
 from tests.e2e.test_lost_hosts import running
 from tests.polling import eventually
@@ -17,7 +18,7 @@ _SERVER = "mkdir -p /tmp; echo hello >/tmp/index.html; exec httpd -f -vv -p 80 -
 
 
 @pytest.fixture(scope="module")
-def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site[MeshCluster]]:
     """Traefik runs on the worker, and the site's only task on the manager."""
     with running(1, 1) as hosts:
         found = Site(hosts, tmp_path_factory.mktemp("ingress") / "ca.pem")
@@ -45,7 +46,7 @@ def await_problems(site: Site, count: int) -> list[dict]:
     return eventually(problems, lambda found: len(found) == count, 150, pause=2)
 
 
-def test_firewall_on_a_tasks_node_is_named_and_the_program_sees_no_check(site: Site) -> None:
+def test_firewall_on_a_tasks_node_is_named_and_the_program_sees_no_check(site) -> None:
     hosts = site.cluster
     logs = ("m1", "service", "logs", "site")
     before = eventually(partial(hosts.docker, *logs), lambda log: "response:200" in log)

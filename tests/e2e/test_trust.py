@@ -65,7 +65,8 @@ class Doors:
 
     async def session(self, who: Identity) -> None:
         async def open_one(to: Any) -> None:
-            stream = dispatcher_pb2_grpc.DispatcherStub(to).Session(timeout=5)
+            stub: Any = dispatcher_pb2_grpc.DispatcherStub(to)  # its types lack `write`
+            stream = stub.Session(timeout=5)
             try:
                 await stream.write(
                     dispatcher_pb2.AgentMessage(register=dispatcher_pb2.Register())

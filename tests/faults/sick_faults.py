@@ -5,6 +5,7 @@ import shutil
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 from tests.damage import store_damage
 from tests.damage.cpu_quota import cpu_quota
@@ -75,7 +76,7 @@ def flip_image_names(state: Path) -> None:
 def damaged_store(now: Round) -> Iterator[None]:
     hosts, host = now.hosts, now.victim(MANAGERS)
     unreadable = now.chance.choice(store_damage.UNREADABLE)
-    damage = now.chance.choice([flip_image_names, unreadable])
+    damage: Any = now.chance.choice([flip_image_names, unreadable])
 
     def serves() -> bool:
         return hosts.call(host, "/nodes") is not None

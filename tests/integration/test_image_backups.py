@@ -126,7 +126,9 @@ class Cluster:
 
     def __init__(self, manager: Manager, node: Node, work: Path) -> None:
         self.manager, self.memory, self.node = manager, manager.memory, node
-        self.clock, self.work, self.place = manager.clock, work, work / "backups"
+        assert isinstance(manager.clock, SetClock)
+        self.clock: SetClock = manager.clock
+        self.work, self.place = work, work / "backups"
         self.storages = Storages(self.memory, manager.sealer, self.open)
         commit = Commit(manager.kv, self.memory, SystemIds())
         self.tools = ImageTools(

@@ -93,6 +93,7 @@ STATIC = (
     Step("static", "lint", ("ruff", "check", ".")),
     # Not in spare time: mypy gives its workers only 3 s to start.
     Step("static", "types", ("mypy", "--num-workers=auto")),
+    Step("static", "names in tests", ("ty", "check")),
     Step("static", "imports", ("lint-imports",)),
 )
 _WORKERS = ("-nauto", "--dist=worksteal")

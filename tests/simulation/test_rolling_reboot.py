@@ -48,6 +48,7 @@ class Machine(Host):
 class Lab(World):
     """Hosts that obey the leader's orders, as the agent's handler does."""
 
+    hosts: dict[NodeID, Machine]
     script: Callable[[Lab], Awaitable[None]]
     off_seconds = OFF_SECONDS
     refusal: Exception | None = None

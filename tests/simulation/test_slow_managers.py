@@ -8,6 +8,7 @@ from shoal.model.ids import NodeID
 from shoal.model.nodes.leader_losses import RECENT, LeaderLosses
 from shoal.model.states import NodeState
 from tests.simulation.scripted import containers, play, start_service, until
+from tests.simulation.virtual_time import virtual_loop
 from tests.simulation.world import World
 
 ONE_MANAGER, THREE_MANAGERS = 2, 3
@@ -38,7 +39,7 @@ def test_pause_of_the_leaders_machine_does_not_use_up_a_grace_period() -> None:
         worker = max(world.hosts)
         world.lose_power(worker)
         await until(lambda: manager.memory.node(worker).lost_since is not None)
-        asyncio.get_running_loop().pass_time(120)
+        virtual_loop().pass_time(120)
         await asyncio.sleep(1)
         assert manager.memory.node(worker).state is NodeState.READY
         async with asyncio.timeout(70):

@@ -117,6 +117,12 @@ def virtual_runner() -> asyncio.Runner:
     return asyncio.Runner(loop_factory=VirtualLoop)
 
 
+def virtual_loop() -> VirtualLoop:
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, VirtualLoop)
+    return loop
+
+
 def run_virtually[T](main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion in virtual time."""
     with virtual_runner() as runner:

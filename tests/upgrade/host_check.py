@@ -14,5 +14,6 @@ if __name__ == "__main__":
     state = sys.argv.pop(1)
     upgrade.require_root = lambda: None
     upgrade.unit_config = lambda: upgrade.HostConfig(state=state, run=state)
-    upgrade.unit_config_file = lambda: Path(state, "host.toml")
+    if hasattr(upgrade, "unit_config_file"):  # only earlier releases have it
+        upgrade.unit_config_file = lambda: Path(state, "host.toml")
     sys.exit(main())

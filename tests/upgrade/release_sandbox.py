@@ -9,9 +9,9 @@ from tests.upgrade.versions import TODAY, Version
 
 
 @contextmanager
-def release_sandbox(
-    release: Version, managers: int, workers: int, *flags: str, kind: type[Cluster] = Cluster
-) -> Iterator[Cluster]:
+def release_sandbox[C: Cluster = Cluster](
+    release: Version, managers: int, workers: int, *flags: str, kind: type[C] = Cluster
+) -> Iterator[C]:
     """Start the hosts with these flags of `shoal sandbox up`, and remove them at the end."""
     build_images()
     cluster = kind(f"u{os.getpid() % 100000}")

@@ -1,6 +1,5 @@
 """What the pages say after restores that fail, crash the app, or leave a copy behind."""
 
-import os
 import re
 from contextlib import contextmanager
 
@@ -64,7 +63,7 @@ def in_db(laptop, script):
 @contextmanager
 def damaged_backup(laptop):
     data = laptop.folder.parent / f"backups/volumes/{VOLUME}/data"
-    pack = max(data.glob("*/*"), key=os.path.getsize)
+    pack = max(data.glob("*/*"), key=lambda file: file.stat().st_size)
     intact = pack.read_bytes()
     changed = bytearray(intact)
     changed[len(changed) // 2] ^= 1

@@ -80,7 +80,8 @@ class RabbitMQ:
     def read(self):
         self.channel.basic_qos(prefetch_count=65535)
         deliveries = self.channel.consume("values", inactivity_timeout=1)
-        values = [body.decode() for *_, body in itertools.takewhile(all, deliveries)]
+        received = itertools.takewhile(lambda delivery: delivery[0], deliveries)
+        values = [body.decode() for *_, body in received]
         self.channel.connection.close()
         return values
 

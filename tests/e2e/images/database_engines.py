@@ -28,7 +28,7 @@ class Engine(NamedTuple):
         error: matches what it then says.
     """
 
-    import_image: Callable[[Cluster, str], None]
+    import_image: Callable[..., None]
     service: Mapping[str, Any]
     path: str
     client: str

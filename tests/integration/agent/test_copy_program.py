@@ -51,7 +51,8 @@ def test_unpack_rejects_archive_with_truncated_or_damaged_header(tmp_path, secon
 def test_pack_leaves_out_file_that_is_deleted_during_the_copy(tmp_path):
     write_files(tmp_path, {"logs/a": "a" * 2_000_000, "logs/b": "b", "logs/c": "c"})
     process = start(tmp_path, do="pack", path="/logs", name="logs")
-    first = process.stdout.raw.read(1)  # the directory is listed, and `a` fills the pipe
+    # After this, the directory is listed, and `a` fills the pipe.
+    first = os.read(process.stdout.fileno(), 1)
     (tmp_path / "logs/b").unlink()
     rest, outcome = finish(process)
     assert outcome == {}

@@ -313,10 +313,10 @@ async def test_image_that_a_deployer_has_named_gets_no_grant(app: Source):
     assert await app.push(compose("", image="shop-web")) == ""
     made = NameChanges(made=(f"docker.io/library/{image_of(app.cluster.service('web').spec)}",))
     with acting_as(TOKEN):
-        await app.operations.checks.admit_names(made)
+        await app.cluster.manager.checks.admit_names(made)
     assert "a deployer tagged" in await app.push(compose(image="shop-web"))
     with acting_as(app.job):
-        await app.operations.checks.admit_names(made)
+        await app.cluster.manager.checks.admit_names(made)
     assert await app.push(compose(image="shop-web")) == ""
     assert await app.push(compose(image="v2")) == ""
     with pytest.raises(PermissionDenied, match="a deployer tagged"):
@@ -458,7 +458,7 @@ async def test_stopped_container_with_a_revoked_volume_stays_privileged(app: Sou
     assert await app.push(compose(*MEDIA)) == ""
     assert await app.push(compose("")) == ""
     await app.grant(RevokeAll=True)
-    assert await app.operations.checks.task_privileges("shop_web", ["media"])
+    assert await app.cluster.manager.checks.task_privileges("shop_web", ["media"])
     assert await app.push(compose("", image="v2")) == ""
     with acting_as(TOKEN):
         assert (await app.deploy(compose("", image="v3"))).succeeded

@@ -8,9 +8,8 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.commands.editor import Editor
+from manager.apps.commands.editor import EditedFiles, Editor
 from manager.apps.history.source_history import app_files
-from manager.apps.intents.kinds import Edit
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.settings import VersionSources
@@ -88,7 +87,7 @@ class Shop:
         view, kept = self._cluster.memory, app_files(self._cluster.memory, self._sealer, APP)
         return Editor(view, list(view.services_of_app(APP)), APP, kept, generated=generated)
 
-    def edit(self, old: str, new: str, *, generated: bool = False) -> Edit:
+    def edit(self, old: str, new: str, *, generated: bool = False) -> EditedFiles:
         editor = self.editor(generated=generated)
         source = editor.source()
         assert old in source.text

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.ingress.dns.zone_jobs import Sync
 from manager.ingress.dns.zone_jobs import Test as CredentialTest
-from tests.integration.dns.hosted_mocks import READ_TOKEN, ZONE, Mock
+from tests.integration.dns.hosted_mocks import READ_TOKEN, ZONE, Hetzner, Mock
 from tests.integration.dns.hosted_zones import (
     ONE,
     SIX,
@@ -140,7 +140,7 @@ def test_long_name_and_its_challenge_come_and_go(mock: Mock) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("mock", ["hetzner"], indirect=True)
 @pytest.mark.parametrize("locks_zone", [False, True])
-def test_hetzner_waits_for_slow_actions_in_their_order(mock: Mock, locks_zone: bool) -> None:
+def test_hetzner_waits_for_slow_actions_in_their_order(mock: Hetzner, locks_zone: bool) -> None:
     def check() -> None:
         listed = "".join(mock.values("_shoal", "TXT"))
         unlisted.extend(n for n in "ab" if mock.of(n, "A") and f"={n}.{ZONE}" not in listed)
@@ -154,7 +154,7 @@ def test_hetzner_waits_for_slow_actions_in_their_order(mock: Mock, locks_zone: b
 
 
 @pytest.mark.parametrize("mock", ["hetzner"], indirect=True)
-def test_hetzner_reports_an_action_that_fails_or_never_ends(mock: Mock) -> None:
+def test_hetzner_reports_an_action_that_fails_or_never_ends(mock: Hetzner) -> None:
     mock.failing_names = {"b"}
     outcome = run(mock, Sync(wish("a b c", ONE)))
     assert [*outcome.errors] == [f"b.{ZONE}"]

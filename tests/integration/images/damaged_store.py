@@ -7,6 +7,7 @@ from agent.images.on_disk.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.host.damaged_files import DamagedFiles
+from tests.integration.images.small_registry import Registry
 from tests.unit.agent.images.crafting import entry, folder, sha, tar
 
 BASE = tar(folder("etc"), entry("etc/a", b"lower"), entry("etc/b", b"lower"))
@@ -15,6 +16,11 @@ OWN = tar(entry("own", b"only here"))
 
 
 class Host:
+    """A test that pulls an image sets its `name` and its `registry`."""
+
+    name: str
+    registry: Registry
+
     def __init__(self, root: Path) -> None:
         self.state, self.run = root / "state", root / "run"
         self.images = self.state / "images"

@@ -24,6 +24,8 @@ pytestmark = [pytest.mark.root, pytest.mark.timeout(60)]
 class End:
     """One host's tunnel endpoint; calls run in its namespace."""
 
+    end: TunnelDevices
+
     def __init__(self, host: str) -> None:
         self.host = host
         self.ahead = 0.0

@@ -59,8 +59,9 @@ def id_prefixes() -> Iterator[str]:
         if "Problem(" not in (text := path.read_text()):
             continue
         for node in ast.walk(ast.parse(text)):
-            name = ast.unparse(node.func) if isinstance(node, ast.Call) else ""
-            if name not in ("Problem", "HostProblem"):
+            if not isinstance(node, ast.Call):
+                continue
+            if (name := ast.unparse(node.func)) not in ("Problem", "HostProblem"):
                 continue
             module = import_module(".".join(path.relative_to(root).with_suffix("").parts))
             if (start := _STARTS.get(getattr(module, name))) is None:

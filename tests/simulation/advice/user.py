@@ -78,7 +78,7 @@ class User(Reader):
 
     def __init__(self, directory: Path) -> None:
         super().__init__("shop", directory)
-        self.world: World
+        self.world: ReleaseWorld | ReplicationWorld
         self.at_end = ExitStack()
         self._first_run = ""
         self._routes_used = set[Route]()
@@ -241,7 +241,7 @@ def play(
     (directory / "shop").mkdir()
     user, failures = User(directory / "shop"), []
 
-    async def run(world: World) -> None:
+    async def run(world: ReleaseWorld | ReplicationWorld) -> None:
         user.world = world
         if isinstance(world, ReleaseWorld):
             world.developers.clear()

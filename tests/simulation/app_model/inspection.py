@@ -1,8 +1,8 @@
 """Looks at the cluster after each step, and applies the invariants."""
 
 import asyncio
-from collections.abc import Callable
 from functools import partial
+from types import FunctionType
 
 from manager.orchestration.tasks.readiness import PAUSED, update_state
 from manager.state.replicas import is_asleep
@@ -20,7 +20,7 @@ _BATCH_SECONDS = 2
 _RESULTS = ("deployed", "partial", "failed")
 
 
-def check(rule: Callable[..., invariants.Broken], *facts: object) -> None:
+def check(rule: FunctionType, *facts: object) -> None:
     if broken := list(rule(*facts)):
         raise Difference("\n  ".join((rule.__name__.replace("_", " "), *broken)))
 

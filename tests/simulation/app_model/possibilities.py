@@ -1,12 +1,16 @@
 """Tracks all states that the rules allow, because timing decides among them."""
 
 from collections.abc import Callable, Iterable, Iterator
+from typing import Any
 
 from tests.simulation.app_model.rules import App
 
 
 class Difference(AssertionError):
     """The product has done what no allowed state explains."""
+
+    lines: list[Any]
+    """The history that has led to it."""
 
 
 class Possibilities:

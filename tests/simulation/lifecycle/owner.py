@@ -68,10 +68,10 @@ class Owner:
         self._terminals: list[Terminal] = []
         self._versions: dict[str, File] = {}
 
-    def meanwhile(self, step: Coroutine[object, object, object]) -> asyncio.Task[object]:
+    def meanwhile[T](self, step: Coroutine[object, object, T]) -> asyncio.Task[T]:
         """Give a command in another terminal, or let a fault happen, without waiting."""
-        self.background.append(self._group.create_task(step))
-        return self.background[-1]
+        self.background.append(task := self._group.create_task(step))
+        return task
 
     async def sees(self, condition: Callable[[], object]) -> None:
         await until(condition, seconds=120, pause=0.25)

@@ -103,6 +103,8 @@ class _Outside(OutsideServices):
 class LastingWorld(World):
     """Runs `script`, which gets the world once its manager's API is served."""
 
+    outside: _Outside
+
     def __init__(self, script, group):
         rows = [row for row in REAL.controllers if row.name != "node copies"]  # needs a host
         components = Components(controllers=[self._adapted(row) for row in rows])
@@ -183,7 +185,7 @@ class LastingWorld(World):
     async def _turmoil(self):
         (manager,) = self.managers.values()
         self.manager, self.backend = manager, manager.backend
-        manager.outside, manager.write = self.outside, self._write
+        vars(manager).update(outside=self.outside, write=self._write)  # for `AppCluster`
         self.registry = self.outside.registry = AppCluster(manager, self._group)
         self.disks = Disks(manager)
         await self._configure()

@@ -118,7 +118,10 @@ class Scaling:
                 say(f"{record.id} was written for no service")
                 continue
             name, settings = service.spec.name, active_scale_settings(service.spec)
-            if event.before is not None and event.before.changes == record.changes:
+            if (
+                isinstance(event.before, ServiceScale)
+                and event.before.changes == record.changes
+            ):
                 continue
             self.changes += 1
             self._truth.say(f"{name}: {change.before} -> {change.after}: {change.reason}")

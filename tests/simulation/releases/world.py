@@ -35,6 +35,7 @@ from tests.simulation.releases.restarts import Restarts
 from tests.simulation.releases.users import APPS, Developer, behaviour
 from tests.simulation.releases.visitors import Visitors
 from tests.simulation.users import User, host_size
+from tests.simulation.virtual_time import virtual_loop
 from tests.simulation.world import History, Size, World, run_world
 
 TURMOIL_SECONDS = 70.0
@@ -48,6 +49,8 @@ class ReleaseWorld(World):
     Attributes:
         must_rest: a script that clears it ends the run, whatever is still changing.
     """
+
+    outside: AgentApis
 
     def __init__(
         self,
@@ -125,7 +128,7 @@ class ReleaseWorld(World):
     async def live(self) -> None:
         self._group.create_task(self.visitors.run())
         ports = Ports(self.hosts, self.programs, self.visitors, self._group)
-        asyncio.get_running_loop().dial = ports.connect
+        virtual_loop().dial = ports.connect
         with simulated_sockets(self.programs):
             await super().live()
 

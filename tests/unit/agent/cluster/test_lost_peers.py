@@ -1,6 +1,7 @@
 """When a node avoids a silent peer, and which of its connections it ends when."""
 
 import asyncio
+from collections.abc import Callable
 from contextlib import asynccontextmanager
 
 import pytest
@@ -64,6 +65,9 @@ def backends(*tasks, published=(), routed=()):
 
 class Node:
     """A host whose peer's silences the test decides."""
+
+    on_answer: Callable[..., None]
+    on_change: Callable[[], None]
 
     def __init__(self, known, heartbeat):
         self.known, self.heartbeat = known, heartbeat

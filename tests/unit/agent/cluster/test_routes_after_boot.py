@@ -61,7 +61,7 @@ class Node:
         self.assignments = Assignments(tasks={"web": WEB, "proxy": PROXY}, secrets=secrets)
         content = BootContent(tasks=frozenset(self.assignments.tasks), secrets=secrets)
         self.disk.record = BootRecord(content=content, confirmed_at=START, ran_at=START)
-        self.disk.save = Mock(wraps=self.disk.save)
+        self.disk.save = self.save = Mock(wraps=self.disk.save)
 
     @asynccontextmanager
     async def running(self, *, off=0, has_booted=True):
@@ -113,7 +113,7 @@ async def test_running_node_renews_the_time_of_its_routes_but_not_the_records_ag
             node.worker.reports.has_session = way == "session"
             node.starts.assigned(node.assignments)
         await node.spend(30)
-    assert node.disk.save.call_count <= 7
+    assert node.save.call_count <= 7
     assert (node.disk.record.confirmed_at > START) == (way == "session")
     async with node.running(off=14):
         assert node.servers == ALL
@@ -145,7 +145,7 @@ async def test_routes_to_own_tasks_alone_cost_no_writes():
     node = Node(replace(ROUTING, tasks={"10.0.1.2:80": "web.1"}))
     async with node.running():
         await node.spend(30)
-    node.disk.save.assert_not_called()
+    node.save.assert_not_called()
 
 
 async def test_full_disk_does_not_cost_the_record():

@@ -3,7 +3,7 @@
 import asyncio
 import os
 import random
-from collections.abc import AsyncIterator, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any, cast
@@ -49,6 +49,9 @@ TASK = AssignedTask(
 
 class Process:
     """A fake starter, runtime and background tasks for one container, without a process."""
+
+    adopt: Callable[..., Awaitable[tuple[bool, Exit | None]]]
+    """Set by a test of a new agent."""
 
     def __init__(self) -> None:
         self.clock = SystemClock()

@@ -279,5 +279,5 @@ def with_pair(test: Callable[[Pair], Awaitable[None]]) -> Callable[[], None]:
         run_virtually(main())
 
     functools.update_wrapper(run, test)
-    del run.__wrapped__  # else pytest takes `pair` for a fixture
+    del vars(run)["__wrapped__"]  # else pytest takes `pair` for a fixture
     return run

@@ -59,7 +59,7 @@ async def number(agents: connections.AgentConnections, method: str = "GET") -> i
 async def test_queries_share_a_connection_until_the_identity_changes(monkeypatch) -> None:
     async with running(monkeypatch) as (_, agents):
         assert [await number(agents) for _ in range(3)] == [1, 1, 1]
-        agents._current.get.return_value = "renewed"
+        monkeypatch.setattr(agents._current, "get", lambda: "renewed")
         assert await number(agents) == 2
 
 

@@ -108,6 +108,9 @@ def after(image: str, other: str, condition: str = "healthy", **more: bool) -> d
 class AppCluster:
     """Deploys the app `shop`. `release` changes all digests; None makes the registry fail."""
 
+    woken: set[NodeID]
+    """The nodes that get new assignments, if a test follows `TaskRules`."""
+
     def __init__(self, manager: Manager, agents: asyncio.TaskGroup) -> None:
         self.manager = manager
         self.memory = manager.memory
@@ -150,7 +153,7 @@ class AppCluster:
         request = RollbackRequest(version=version, **options)
         return await self.roll_out(await self._deployer.version(APP, request), 0)
 
-    def start(self, command: Coroutine[Any, Any, Verdict]) -> asyncio.Task[Verdict]:
+    def start[T](self, command: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Run a command beside the test."""
         return self._agents.create_task(command)
 

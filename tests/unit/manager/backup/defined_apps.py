@@ -125,6 +125,8 @@ class Images:
 
 
 class DefinedApps:
+    place: Place
+
     def __init__(self, apps: base.BackedUpApps) -> None:
         self.apps, self.memory, self.place = apps, apps.memory, apps.storage
         self.shop, self.images = SettingsApp(apps.cluster), Images()

@@ -96,6 +96,7 @@ class CannedNode:
     """An agent that has sent its whole response, and a repository that grants anything."""
 
     def __init__(self, status: str, body: bytes) -> None:
+        self.record_doubt = AsyncMock()
         self.own, self._far = socket.socketpair()
         self.own.sendall(
             f"HTTP/1.1 {status}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
@@ -137,7 +138,6 @@ async def test_torn_snapshot_is_replaced_by_a_repeated_read(torn: int, kept: str
 
 async def test_snapshot_that_lacks_files_gets_a_doubt_so_it_displaces_no_backup() -> None:
     node = CannedNode("200 OK", b'{"Error": "it lacks files", "Incomplete": "0123abcd"}\n')
-    node.record_doubt = AsyncMock()
     with pytest.raises(FailedPrecondition, match="it lacks files"):
         await NodeJobs(tables(NODE), node, Sealer(bytes(32))).back_up(NODE.id, "data", node, {})
     node.record_doubt.assert_awaited_once_with("0123abcd")

@@ -1,3 +1,4 @@
+import itertools
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -37,10 +38,12 @@ def authority() -> ClusterAuthority:
     return ClusterAuthority.create(NOW)
 
 
+_CALLS = itertools.count(1)
+
+
 def counted(count: int) -> bytes:
     """Return different "random" bytes at each call."""
-    counted.calls = getattr(counted, "calls", 0) + 1  # type: ignore[attr-defined]
-    return int(counted.calls).to_bytes(count, "big")  # type: ignore[attr-defined]
+    return next(_CALLS).to_bytes(count, "big")
 
 
 def test_root_certificate_matches_swarm_format(authority: ClusterAuthority) -> None:

@@ -43,7 +43,7 @@ from shoal.model.states import TaskState
 from tests import polling
 from tests.doubles.environment import OutsideServices
 from tests.doubles.seeded_ids import SeededIds
-from tests.doubles.simulated_store import SimulatedEtcd
+from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 from tests.unit.manager.orchestration.allocator.objects import network, service, task
 
 Ports = tuple[PortConfig, ...]
@@ -90,6 +90,7 @@ class Manager(ManagerParts):
         """Stop at once. The lease ends as well."""
         lease = self.lease.lease
         assert self.group is not None
+        assert isinstance(self.kv, SimulatedKV)
         self.kv.reachable = False
         self.sessions.end_all()
         self.group.cancel()

@@ -1,6 +1,7 @@
 """What a node's turn waits for, what the schedule begins, and the problems."""
 
 from datetime import timedelta
+from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -234,7 +235,7 @@ def test_managers_with_autolock_are_refused() -> None:
 
 def scheduled(view: Tables, seconds: float) -> RollingReboot | None:
     view.put(requests.new_schedule(view, RebootRequest(all=True, cron="0 4 * * *"), at(0)))
-    changes = tuple(schedule.due_changes(view, "m1", at(seconds), Ids()))
+    changes: Any = tuple(schedule.due_changes(view, "m1", at(seconds), Ids()))
     assert not changes or changes[0].object.due_at == at(4 * 3600) + timedelta(days=1)
     return changes[1].object if changes[1:] else None
 
@@ -251,6 +252,7 @@ def test_schedule_goes_on_after_the_clock_is_set_back() -> None:
     view.put(requests.new_schedule(view, request, at(200 * DAY)))
     assert not list(schedule.due_changes(view, "m1", at(200 * DAY - 60), Ids()))
     (change,) = schedule.due_changes(view, "m1", at(60), Ids())
+    assert isinstance(change.object, RebootSchedule)
     assert change.object.due_at == at(4 * 3600)
 
 

@@ -41,10 +41,10 @@ async def test_log_gets_rare_lines_also_during_a_stall_and_none_for_a_short_copy
 
 
 def test_bar_and_time_left_fit_a_terminal_of_80_columns():
-    console = Console(file=io.StringIO(), width=80)
+    console = Console(file=(output := io.StringIO()), width=80)
     display = TerminalDisplay("Copying /uploads", console)
     progress = CopyProgress(done=100 * 10**9, total=200 * 10**9, rate=2e7)
     CopyRow(display, "", 0).show(progress, 1)
     console.print(display)
     text = "[======      ]  100.0 GB of 200.0 GB, 20.0 MB/s, 1h23m left"
-    assert text in console.file.getvalue()
+    assert text in output.getvalue()

@@ -62,5 +62,5 @@ async def test_images_that_cannot_be_had_are_left_out(
     for _ in ("first", "after the agent's restart"):
         await task_assets.add_earlier_assets(images, images, task, container)
 
-    added = await asyncio.to_thread(list, container.directory.rglob("*.js"))
+    added = await asyncio.to_thread(lambda: list(container.directory.rglob("*.js")))
     assert [path.name for path in added] == ["present.js"]

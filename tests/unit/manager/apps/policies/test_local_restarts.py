@@ -124,7 +124,7 @@ async def test_node_is_told_once_a_spec_has_worked(shop: AppCluster):
         return sent.tasks[task.id].local_restarts
 
     deploying = shop.start(shop.deploy(app(web=service(restart="always", command=["new"]))))
-    new = await until(lambda: next((t for t in tasks_of(shop, "web") if t.id != old.id), None))
+    [new] = await until(lambda: [t for t in tasks_of(shop, "web") if t.id != old.id])
     assert (told(old), told(new)) == (ALWAYS, NEVER)
     woken.clear()
     await deploying

@@ -150,6 +150,7 @@ async def test_wait_that_ended_without_a_leader_begins_again(shop: AppCluster):
         shop.memory, APP, now, None, has_other_node=has_other_node
     ).groups
     [change] = group.changes
+    assert isinstance(change.object, UnhealthyMember)
     assert (change.object.alone_since, change.object.is_replaced) == (now, False)
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
+from typing import Any
 from urllib.parse import parse_qs
 
 import pytest
@@ -117,7 +118,8 @@ async def test_plan_of_an_apps_removal_warns_of_data_outside_volumes(shop: AppCl
         json=lambda value: value,
         request=SimpleNamespace(headers={}),
     )
-    (warning,) = (await AppRemovalHandlers(shop.manager.backend).plan_removal(call)).warnings
+    plan: Any = await AppRemovalHandlers(shop.manager.backend).plan_removal(call)
+    (warning,) = plan.warnings
     assert warning.startswith(NAMED)
     assert "those files are deleted with it" in warning
 

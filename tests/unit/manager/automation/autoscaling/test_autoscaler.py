@@ -22,6 +22,7 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.errors import InvalidArgument, OutOfSequence
 from shoal.model.objects import TaskStatus
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.traffic import TaskLoad, Traffic
 from tests.controllers import run_controller
@@ -104,7 +105,7 @@ async def scale(cluster, **fields):
     await asyncio.sleep(3)
 
 
-def inspect(cluster):
+def inspect(cluster) -> tuple[ServiceSpec, int]:
     service = cluster.service("web")
     shown = service_json(service, replicas=shown_replicas(cluster.memory, service))
     return shown["Spec"], service.version

@@ -168,7 +168,8 @@ def test_review_app_of_a_branch_that_nobody_deleted_only_expires(cause: str) -> 
         cluster.push("v2", "a")
         await cluster.add(**REVIEWS)
         assert await states(cluster) == {"b": "unchanged", "a": "waiting"}
-        assert cluster.memory.find(review.id).expires is None
+        expiries = {app.id: app.expires for app in cluster.memory.all_keyed(ReviewApp)}
+        assert expiries[review.id] is None
 
     with_git(test)()
 

@@ -4,7 +4,6 @@ import asyncio
 
 import pytest
 
-from manager.api.volume_transfers import VolumeTransferHandlers
 from manager.state.view import is_stopped
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
 from shoal.model.api.volume_backups import RestoreRequest
@@ -23,6 +22,7 @@ from tests.unit.manager.backup.volume_restore.test_running_jobs import (
     live_tasks,
     restoring_hold,
     volume_call,
+    volume_handlers,
 )
 
 WEB = after("app", "data", "started") | {"x-shoal-domain": "shop.test:80"}
@@ -47,7 +47,7 @@ async def site_that_fails_on_old_data(apps, status: int = 500) -> None:
 
 async def replace_by_file(apps, *flags: str) -> str:
     """Do what `shoal volume restore` does until the hold has ended; return the hold's ID."""
-    handlers = VolumeTransferHandlers(apps.manager.backend)
+    handlers = volume_handlers(apps)
     hold = await handlers.hold(volume_call(restoring_hold(apps)))
     await until(
         lambda: handlers.renew(volume_call(hold=hold.id)),
@@ -61,7 +61,7 @@ async def replace_by_file(apps, *flags: str) -> str:
 
 
 async def start_after_file(apps, hold: str) -> list:
-    handlers = VolumeTransferHandlers(apps.manager.backend)
+    handlers = volume_handlers(apps)
     return await handlers.start(volume_call(restoring_hold(apps), hold))
 
 
@@ -90,7 +90,7 @@ async def test_move_is_refused_during_a_restore(apps) -> None:
     home = apps.home("shop_data")
     other = next(node for node in NODES if node != home)
     move = volume_call(HoldRequest(volumes=("shop_data",), source=home, target=other))
-    handlers = VolumeTransferHandlers(apps.manager.backend)
+    handlers = volume_handlers(apps)
     with pytest.raises(Conflict, match=r"a restore of app shop is running.*--cancel"):
         await handlers.hold(move)
     assert (await apps.restored()).error == ""
@@ -100,7 +100,7 @@ async def test_move_is_refused_during_a_restore(apps) -> None:
 @simulated
 async def test_deploy_and_restore_are_refused_while_a_file_is_restored(apps) -> None:
     await backed_up(apps)
-    await VolumeTransferHandlers(apps.manager.backend).hold(volume_call(restoring_hold(apps)))
+    await volume_handlers(apps).hold(volume_call(restoring_hold(apps)))
     for attempt in (lambda: apps.deploy(app_with("data", image="new")), apps.begin_restore):
         with pytest.raises(Conflict, match="a volume of app shop is being replaced"):
             await attempt()

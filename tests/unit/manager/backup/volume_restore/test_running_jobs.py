@@ -2,6 +2,7 @@
 
 import asyncio
 from types import SimpleNamespace
+from typing import Any
 
 from manager.api.volume_transfers import VolumeTransferHandlers
 from manager.state.view import is_stopped
@@ -63,6 +64,11 @@ async def migration_outlasts_its_deploy(apps) -> None:
 
 def restoring_hold(apps) -> HoldRequest:
     return HoldRequest(volumes=("shop_data",), target=apps.home("shop_data"), stops_jobs=True)
+
+
+def volume_handlers(apps) -> Any:
+    """Given a `volume_call`, a handler returns its result in place of a response."""
+    return VolumeTransferHandlers(apps.manager.backend)
 
 
 def volume_call(request=None, hold: str = "", flags: tuple[str, ...] = ()) -> SimpleNamespace:
@@ -173,7 +179,7 @@ async def test_deployer_stops_no_privileged_job(apps) -> None:
 @simulated
 async def test_restore_of_a_file_waits_for_the_jobs_that_it_stops(apps) -> None:
     await migration_outlasts_its_deploy(apps)
-    handlers = VolumeTransferHandlers(apps.manager.backend)
+    handlers = volume_handlers(apps)
     hold = await handlers.hold(volume_call(restoring_hold(apps)))
     assert "job shop_migrate is stopped" in hold.warnings[-1]
     assert is_stopped(apps.memory, apps.cluster.service("migrate"))

@@ -46,7 +46,8 @@ def with_cluster(test: Callable[..., Awaitable[None]]) -> Callable[..., Awaitabl
         async with dns_cluster() as cluster:
             await test(cluster, **arguments)
 
-    run.__signature__ = inspect.Signature([*inspect.signature(test).parameters.values()][1:])
+    _, *rest = inspect.signature(test).parameters.values()
+    vars(run)["__signature__"] = inspect.Signature(rest)
     return run
 
 

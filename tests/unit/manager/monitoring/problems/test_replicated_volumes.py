@@ -9,7 +9,8 @@ from manager.api.observability.metrics import volume_samples
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.replicated_volumes import replication_problems
-from manager.state.view import View, incarnation_of
+from manager.state.view import incarnation_of
+from manager.store.tables import Tables
 from shoal.model.api.metrics import METRICS
 from shoal.model.api.problems import Problem
 from shoal.model.container import Mount
@@ -47,7 +48,7 @@ def report(node: NodeID, **fields: Any) -> NodeReplication:
     )
 
 
-def cluster(*objects: StoredObject, down: str = "") -> View:
+def cluster(*objects: StoredObject, down: str = "") -> Tables:
     nodes = (make_node(n, state=NodeState.DOWN if n in down else NodeState.READY) for n in "ab")
     return tables(*nodes, DB, *objects)
 

@@ -329,7 +329,6 @@ def poisoned(of: str, until: float = float("inf")) -> Decide:
 
     def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         seconds = (now - START).total_seconds()
-        asked.append((key, seconds))
         if key == of and seconds < until:
             raise ZeroDivisionError("seven by nothing")
         node = view.node(NodeID(key))
@@ -337,8 +336,6 @@ def poisoned(of: str, until: float = float("inf")) -> Decide:
             return NOTHING
         return Decision(groups=(Group((Update(replace(node, joined_from="10.0.0.9")),)),))
 
-    asked: list[tuple[str, float]] = []
-    decide.asked = asked  # type: ignore[attr-defined]
     return decide
 
 
@@ -348,7 +345,7 @@ def row_of_nodes(decide: Decide) -> tuple[Row, ...]:
 
 
 async def test_decider_error_on_one_key_does_not_block_others() -> None:
-    decide = poisoned("n2")
+    decide = Mock(wraps=poisoned("n2"))
     async with simulated_store() as made:
         await made.create(*(make_node(node, joined_from="") for node in ("n1", "n2", "n3")))
         async with leading(made, row_of_nodes(decide)):
@@ -357,8 +354,8 @@ async def test_decider_error_on_one_key_does_not_block_others() -> None:
             await asyncio.sleep(1)
         given = {str(node.id): node.joined_from for node in made.memory.nodes()}
         assert given == {"n1": "10.0.0.9", "n2": "", "n3": given["n1"], "n4": given["n1"]}
-        times = [at for key, at in decide.asked if key == "n2"]  # type: ignore[attr-defined]
-        assert 4 <= len(times) <= 8, "again and again, but less and less often"
+        calls = [call for call in decide.call_args_list if call.args[1] == "n2"]
+        assert 4 <= len(calls) <= 8, "again and again, but less and less often"
 
 
 async def test_decider_error_is_shown_to_users_until_it_recovers() -> None:

@@ -1,7 +1,7 @@
 """What `shoal node add`, `rm` and `repair` check before they change a host."""
 
 import argparse
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from pathlib import Path
 
@@ -52,6 +52,7 @@ class RunningHost:
     """Stands for an SSH login to a host on which Shoal runs."""
 
     name, address, endpoint = "a", "192.0.2.1", ssh_endpoint("a")
+    api: Callable[[], object]
 
     async def run(self, *_: object, **__: object) -> str:
         return "\n@@running\nyes"

@@ -53,7 +53,7 @@ def with_door(test: Test) -> Test:
 
     signature = inspect.signature(test)
     rest = [value for name, value in signature.parameters.items() if name != "door"]
-    run.__signature__ = signature.replace(parameters=rest)  # type: ignore[attr-defined]
+    vars(run)["__signature__"] = signature.replace(parameters=rest)
     return run
 
 
