@@ -1,7 +1,8 @@
-"""`shoal deploy --upgrade-data` with real PostgreSQL, and the way back."""
+"""`shoal deploy --upgrade-data` with real PostgreSQL, the way back, and the advised reindex."""
 
 import os
 import re
+import shlex
 import subprocess
 
 import pytest
@@ -15,6 +16,9 @@ pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1200)]
 
 BACK = ("rollback", "shop", "--with-data", "--yes")
 WRITE, WRITES = "INSERT INTO writes DEFAULT VALUES", "SELECT count(*) FROM writes"
+INDEX_FILE = "SELECT pg_relation_filenode('orders_pkey')"
+OUTDATED = """SELECT count(*) FROM pg_database WHERE datallowconn
+    AND datcollversion IS DISTINCT FROM pg_database_collation_actual_version(oid)"""
 
 
 @pytest.fixture(scope="module")
@@ -165,6 +169,26 @@ def test_new_server_that_fails_after_swap_is_not_rolled_back_by_itself(shop):
     assert "postgres:18" in shop.cluster.docker("m1", "service", "ls")
     shop.shoal(*BACK)
     assert (shop.major, shop.content) == (17, content)
+
+
+@pytest.mark.slow
+def test_printed_command_rebuilds_indexes_and_ends_the_version_mismatch(shop):
+    content = shop.create(17)
+    for debian in (12, 13):
+        dockerfile = f"FROM postgres:17\nENV PG_VERSION=17.9-1.pgdg{debian}+1\n"
+        shop.cluster.docker("m1", "build", "-t", f"on-debian:{debian}", "-", stdin=dockerfile)
+        shop.declare(17, image=f"on-debian:{debian}")
+        output = shop.shoal("deploy", "--accept", "database-version")
+    # Both images have the same C library, so record the version of another one.
+    shop.sql("UPDATE pg_database SET datcollversion = '2.0' WHERE datallowconn")
+    assert shop.sql(OUTDATED) == "4"
+    earlier = shop.sql(INDEX_FILE)
+
+    shop.shoal(*shlex.split(re.search(r"`shoal (exec .*)`", output)[1]))
+
+    assert shop.sql(INDEX_FILE) != earlier
+    assert (shop.sql(OUTDATED), shop.content) == ("0", content)
+    shop.sql("CREATE DATABASE from_template")
 
 
 @pytest.mark.slow

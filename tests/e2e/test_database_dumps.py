@@ -1,13 +1,14 @@
 """Real databases are dumped on their node, and restored in place or into another service."""
 
 import asyncio
+import os
 from collections.abc import Iterator
 
 import pytest
 
 from shoal.model.errors import ClusterError
 from shoal.model.volumes.snapshot_content import DumpFormat
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.images import database_images as images
 from tests.e2e.volume_jobs import HOST, Bench
 from tests.polling import eventually
@@ -25,9 +26,15 @@ BUSYBOX = (
 
 
 @pytest.fixture(scope="module")
-def shared_bench(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
-    yield Bench(cluster, tmp_path_factory.mktemp("dumps"))
-    cluster.run(HOST, "rmi", images.POSTGRES, images.MARIADB, images.REDIS)
+def shared_bench(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Bench]:
+    build_images()
+    cluster = Cluster(f"dumps{os.getpid() % 100000}")
+    try:
+        cluster.up(1, 0)
+        cluster.load("busybox-latest")
+        yield Bench(cluster, tmp_path_factory.mktemp("dumps"))
+    finally:
+        cluster.sandbox("down")
 
 
 @pytest.fixture

@@ -6,10 +6,10 @@ import os
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.examples.example import MARKS, Example
+from tests.e2e.examples.example import Example
 from tests.e2e.images.database_images import POSTGRES, import_postgres
 
-pytestmark = [*MARKS, pytest.mark.slow]
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 TABLES = 10
 COUNT = "SELECT count(*) FROM pg_tables WHERE schemaname = 'public'"
 DATABASE = {

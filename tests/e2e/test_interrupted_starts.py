@@ -7,10 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.examples.example import MARKS, PATIENCE, Example
+from tests.e2e.examples.example import PATIENCE, Example
 from tests.polling import eventually
 
-pytestmark = MARKS
+pytestmark = [pytest.mark.slow, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 RISK = "warning: service db: it may be importing or migrating data"
 INTERRUPTED = "first start of shop_db was interrupted"
 # Like a database, it imports only into an empty volume.

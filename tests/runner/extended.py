@@ -23,7 +23,7 @@ GROUPS = {
         "examples": "examples/*",
         "dashboard": "dashboard/*",
         "builds": "*build* *image* exact_copies git_* project_*",
-        "databases": "database_* *data_upgrade *_variants mysql_* dump_* collation_*",
+        "databases": "database_* *data_upgrade *_variants mysql_* dump_*",
         "data": "*backup* *restore* *volume* *damaged* *disk* *data* total_loss app_recovery",
         "nodes": "*node* *host* *cluster* *mesh* floating_ip* *network* *server* faults leaks",
         "apps": "*app* *deploy* edits *roll* *start* *scal*",
