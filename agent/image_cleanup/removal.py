@@ -1,8 +1,8 @@
 """Removes images and publishes the `untag` and `delete` events that `docker events` shows.
 
 Called by the API, and by `agent.image_cleanup.garbage_collection` when a disk fills up. The
-last copy of an image that a service needs and no registry has is only removed by force. A
-cleanup also keeps the cluster's second copy, which only a command that names the image removes.
+cluster's two copies of an image that a service needs and no registry has are only removed by
+force.
 """
 
 import asyncio
@@ -40,25 +40,20 @@ class ImageRemoval:
         self._events = events
 
     async def remove(
-        self,
-        name: str,
-        *,
-        force: bool = False,
-        prune_parents: bool = True,
-        keeps_spare: bool = False,
+        self, name: str, *, force: bool = False, prune_parents: bool = True
     ) -> Removed:
         """Remove an image by name or id.
 
         Raises:
-            Conflict: it is in use, or is the last copy of an image that a service needs. With
-                `keeps_spare`, both of the cluster's copies count as the last one.
+            Conflict: it is in use, or is one of two copies of an image that a service needs.
         """
         image = find_in_repository(partial(self._store.find, also_damaged=True), name)
         going = self._going_with(image, name, force=force)
         async with contextlib.AsyncExitStack() as stack:
             last: LastCopies = {}
             try:
-                removing = self._store.other_hosts.removing(going, with_spares=keeps_spare)
+                # With force, only the loss of the very last copy is worth telling.
+                removing = self._store.other_hosts.removing(going, with_spares=not force)
                 last = await stack.enter_async_context(removing)
             except Unavailable as error:
                 if not force:
@@ -72,8 +67,8 @@ class ImageRemoval:
             if services and not force:
                 raise _conflict(
                     image,
-                    f"service {services} needs it, and neither another node nor a registry"
-                    " has it: without it, new tasks cannot start",
+                    f"service {services} needs it, and no registry has it: the cluster keeps"
+                    " this copy so that new tasks can start, also after a node's loss",
                 )
             prune_parents = prune_parents and not set(last) - set(own)
             removed = await self._remove(image, name, force=force, prune_parents=prune_parents)
@@ -139,7 +134,7 @@ class ImageRemoval:
             # Conflict: it is in use. NotFound: it was removed with another name.
             # PermissionDenied: a deployer is pruning a privileged service's image.
             with contextlib.suppress(Conflict, NotFound, PermissionDenied):
-                removed += await self.remove(name, keeps_spare=True)
+                removed += await self.remove(name)
         return removed
 
 

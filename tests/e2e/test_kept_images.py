@@ -48,7 +48,8 @@ def test_image_is_kept_on_two_managers_and_last_copy_is_protected(
     for host in both:
         cluster.docker(host, "image", "prune", "-af", "--filter", "label=made=here")
     assert hosts_with(cluster, old) == both
-    cluster.docker("m2", "rmi", old)  # the other node still has it
+    assert "service kept needs it" in cluster.docker("m2", "rmi", old, check=False)
+    assert "cannot start" not in cluster.docker("m2", "rmi", "-f", old)
     assert hosts_with(cluster, old) == {other}
     for command in (("image", "prune", "-af"), ("system", "prune", "-af")):
         cluster.docker(other, *command, "--filter", "label=made=here")

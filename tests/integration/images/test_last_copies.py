@@ -163,13 +163,17 @@ async def test_last_copy_is_removed_only_with_force(host: Host, cluster: Cluster
     assert host.store.list() == ()
 
 
-async def test_second_copy_is_removed_only_by_name(host: Host, cluster: Cluster) -> None:
+async def test_second_copy_is_removed_only_with_force(host: Host, cluster: Cluster) -> None:
     await host.have("made", pulled=False)
     image = host.store.find("made:1")
     cluster.elsewhere = cluster.spares = {image.manifest_digest}
     assert (await kept_by_prune(host.store, host.removal, 5)).ids == {image.id}
     assert await host.removal.remove_unused(image) == []
-    await host.removal.remove("made:1")
+    for name in ("made:1", image.id.removeprefix("sha256:")[:12]):
+        with pytest.raises(Conflict, match=r"must be forced.*service web needs it"):
+            await host.removal.remove(name)
+    removed = await host.removal.remove("made:1", force=True)
+    assert "cannot start" not in removed[-1][1]
     assert host.store.list() == ()
 
 

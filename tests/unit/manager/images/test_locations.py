@@ -111,7 +111,7 @@ async def test_image_is_missing_only_if_every_node_has_responded(
 
 
 @pytest.mark.parametrize(
-    ("others", "is_kept_by_rmi", "is_kept_by_prune"),
+    ("others", "is_last", "is_kept_by_prune"),
     [
         ({}, True, True),
         ({"m2": True}, False, True),
@@ -121,7 +121,7 @@ async def test_image_is_missing_only_if_every_node_has_responded(
     ],
 )
 async def test_prune_keeps_both_copies(
-    tmp_path, monkeypatch, others, is_kept_by_rmi, is_kept_by_prune
+    tmp_path, monkeypatch, others, is_last, is_kept_by_prune
 ):
     monkeypatch.setattr("manager.images.locations.peer_of_call", lambda _: Mock(node_id="m1"))
     managers, web = ("m1", "m2", "m3"), make_service(spec=make_spec(image=NAME))
@@ -131,6 +131,6 @@ async def test_prune_keeps_both_copies(
     images |= {node: {DIGEST: made} for node, made in ({"m1": True} | others).items()}
     async with Agents(tmp_path, images).serving() as agents:
         locations = ImageLocations(ImageHosts(view, agents, 7946), Mock(), Mock())
-        for with_spares, is_kept in ((False, is_kept_by_rmi), (True, is_kept_by_prune)):
+        for with_spares, is_kept in ((False, is_last), (True, is_kept_by_prune)):
             request = FindLastCopiesRequest(digests=[DIGEST], with_spares=with_spares)
             assert bool((await locations.FindLastCopies(request, None)).copies) == is_kept
