@@ -7,7 +7,6 @@ from shlex import quote
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.services.member_readiness import Presences
 from manager.apps.services.service_risks import migration_risks
-from manager.orchestration.replication.groups import all_groups
 from manager.reboots.obstacles import (
     before_moves,
     failed_updates,
@@ -16,11 +15,10 @@ from manager.reboots.obstacles import (
     serves_elsewhere,
 )
 from manager.reboots.requests import new_queue, why_needed
-from manager.reboots.sequence import loses_quorum
 from manager.state.keyed_changes import delete, put
 from manager.state.serving import gets_requests
 from manager.state.sidecars import is_living
-from manager.state.view import View, managers_in
+from manager.state.view import View, loses_quorum, managers_in
 from manager.store.tables import Tables
 from shoal.model.api.reboots import PlannedReboot, RebootPlan
 from shoal.model.apps.risks import RiskyChange
@@ -56,7 +54,7 @@ def reboot_plan(
                 loses_quorum=loses_quorum(today, node),
             )
         )
-        warnings += (*_stalled_writes(later, node), *_warnings(later, node))
+        warnings += _warnings(later, node)
         simulation.run(delete(later, NodeShutdown, node.id))
         if position:
             warnings += (f"{node.name} waits for {w}" for w in failed_updates(today, node))
@@ -106,20 +104,6 @@ def _move_tasks(
 def _services_on(view: View, node: NodeID) -> list[Service]:
     ids = {task.service_id for task in view.tasks_of_node(node) if gets_requests(view, task)}
     return sorted(filter(None, map(view.service, ids)), key=lambda service: service.spec.name)
-
-
-def _stalled_writes(later: View, node: Node) -> Iterator[str]:
-    """A primary goes on without its second copy only once a quorum has agreed."""
-    for group in all_groups(later) if loses_quorum(later, node) else ():
-        services = filter(None, (later.service_named(spec.name) for spec in group.specs))
-        running = sorted(s.spec.name for s in services if serves_elsewhere(later, s, node.id))
-        volumes = [v.name for v in group.volumes if v.record.secondary == node.id]
-        if running and volumes:
-            yield (
-                f"{', '.join(running)} cannot write to {', '.join(volumes)} while {node.name}"
-                " reboots: it has the second copy, and without a quorum, writes wait for that"
-                " copy. Three managers avoid this"
-            )
 
 
 def _warnings(later: View, node: Node) -> Iterator[str]:

@@ -11,17 +11,11 @@ from manager.orchestration.replication.groups import all_groups
 from manager.orchestration.scheduler.volume_hosts import has_local_data
 from manager.orchestration.tasks.update_rules import moves_without_stop
 from manager.state.serving import gets_requests
-from manager.state.view import View, managers_in
+from manager.state.view import View, loses_quorum
 from shoal.model.defaults import is_job
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import Availability
-
-
-def loses_quorum(view: View, node: Node) -> bool:
-    """Whether the other managers are too few for a quorum, even if all of them are up."""
-    managers = len(managers_in(view))
-    return node.manager is not None and managers - 1 <= managers // 2
 
 
 def in_reboot_order(view: View, nodes: Sequence[Node], leader: NodeID | None) -> list[Node]:

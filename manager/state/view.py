@@ -37,7 +37,7 @@ from shoal.model.objects import (
     ServiceVersion,
     Task,
 )
-from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.replication.records import ReplicatedVolume, VolumeRecord
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import ServiceSpec
@@ -277,6 +277,27 @@ def has_begun_shutdown(view: View, node: Node) -> bool:
 def is_shutting_down(view: View, node: NodeID) -> bool:
     """Whether a node is shutting down in an orderly way, or has done so and is still off."""
     return view.keyed(NodeShutdown, node) is not None
+
+
+def loses_quorum(view: View, node: Node) -> bool:
+    """Whether the other managers are too few for a quorum, even if all of them are up."""
+    managers = len(managers_in(view))
+    return node.manager is not None and managers - 1 <= managers // 2
+
+
+def takes_quorum_along(view: View, identity: NodeID) -> bool:
+    """Whether a node's machine has begun to shut down, and there is no quorum without it."""
+    node, record = view.node(identity), view.keyed(NodeShutdown, identity)
+    has_begun = record is not None and record.began_at is not None
+    return has_begun and node is not None and loses_quorum(view, node)
+
+
+def goes_on_alone(view: View, record: VolumeRecord) -> bool:
+    """Whether a volume's second copy must be dropped now, because no leader can do it later."""
+    primary = view.node(record.primary)
+    stays = primary is not None and primary.is_connected
+    stays &= not is_shutting_down(view, record.primary)
+    return stays and record.secondary is not None and takes_quorum_along(view, record.secondary)
 
 
 def is_stopped(view: View, service: Service) -> bool:

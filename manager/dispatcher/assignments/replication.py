@@ -7,8 +7,9 @@ saved, so that nothing is formatted, converted or deleted on the word of an old 
 from collections import defaultdict
 from collections.abc import Sequence
 
+from manager.orchestration.replication.nodes import is_down
 from manager.orchestration.replication.older_copies import assigned_history
-from manager.state.view import View, is_confirmed
+from manager.state.view import View, is_confirmed, takes_quorum_along
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import (
     AssignedReplication,
@@ -17,7 +18,6 @@ from shoal.model.replication.records import (
     ReplicatedVolume,
     VolumeRecord,
 )
-from shoal.model.states import NodeState
 
 
 def assigned_replication(view: View) -> dict[NodeID, AssignedReplication]:
@@ -58,5 +58,5 @@ def _part(
         histories=tuple(assigned_history(view, own, record) for record in records),
         discards=tuple(discards),
         addresses={peer: node.addr for peer, node in nodes.items() if node.addr},
-        down=tuple(p for p in peers if p not in nodes or nodes[p].state is NodeState.DOWN),
+        down=tuple(p for p in peers if is_down(view, p) or takes_quorum_along(view, p)),
     )

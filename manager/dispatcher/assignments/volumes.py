@@ -17,12 +17,13 @@ from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import AssignedReplication, DiscardedCopy, ReplicatedVolume
 from shoal.model.services.task_context import context_of_slot
 from shoal.model.services.template import expand
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 
 _VOLUME_RECORDS = (
     *(VolumeClaim, AnonymousVolumes, OutdatedCopy, VolumeHold),
-    *(ReplicatedVolume, DiscardedCopy, NodeHistories, ChosenCopy),
+    *(ReplicatedVolume, DiscardedCopy, NodeHistories, ChosenCopy, NodeShutdown),
 )
 
 

@@ -9,6 +9,7 @@ from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
 
 
@@ -25,7 +26,16 @@ def machine(event: Event, view: View) -> Iterable[str]:
     return (node,) if has_reported or view.keyed(NodeShutdown, node) is not None else ()
 
 
-@on_change_of(NodeShutdown, NodeMachine, Node, Service, Task, ReplicatedVolume, AppVersion)
+@on_change_of(
+    NodeShutdown,
+    NodeMachine,
+    Node,
+    Service,
+    Task,
+    ReplicatedVolume,
+    NodeReplication,
+    AppVersion,
+)
 def progress(event: Event, view: View) -> Iterable[str]:
     """Wake all nodes that shut down: there are few, and each depends on the others' tasks."""
     match event.before, event.object:

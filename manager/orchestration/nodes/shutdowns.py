@@ -15,7 +15,13 @@ from manager.orchestration.tasks.stop_order import dependents_of, has_container
 from manager.state.keyed_changes import put
 from manager.state.sidecars import is_blocked, is_living
 from manager.state.stop_times import stop_time
-from manager.state.view import View, has_begun_shutdown, is_shutting_down, machine_of
+from manager.state.view import (
+    View,
+    goes_on_alone,
+    has_begun_shutdown,
+    is_shutting_down,
+    machine_of,
+)
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.defaults import (
     DEFAULT_STOP_GRACE,
@@ -29,6 +35,7 @@ from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.traefik_source import is_proxy
 from shoal.model.objects import Node, Task
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import (
     MAX_STOP_CONTAINERS_SECONDS,
     MOVE_SECONDS,
@@ -178,8 +185,22 @@ def _is_swapping(view: View, node: Node) -> bool:
     return any(r.primary == node.id and r.successor is not None for r in records)
 
 
+def _awaits_drop(view: View, node: Node) -> bool:
+    """Whether a primary that stays has yet to save a record without this node's copy."""
+    for volume in view.all_keyed(ReplicatedVolume):
+        record = volume.record
+        if record.secondary == node.id and goes_on_alone(view, record):
+            known = view.keyed(NodeReplication, record.primary)
+            copy = known.report.copy_of(record.uid) if known and known.report else None
+            if record.is_redundant or (copy is not None and copy.record.epoch < record.epoch):
+                return True
+    return False
+
+
 def _is_moving(view: View, node: Node, record: NodeShutdown) -> bool:
-    return _is_swapping(view, node) or any(
+    if _is_swapping(view, node) or _awaits_drop(view, node):
+        return True
+    return any(
         _is_ending(task) or _awaits_replacement(view, task, record)
         for task in view.tasks_of_node(node.id)
     )

@@ -1,7 +1,7 @@
 """Decides the roles of each group of replicated volumes: failover, swaps and new copies. Pure.
 
 Each run takes at most one step for a group, in this order: replace a lost primary, answer the
-primaries' requests, replace the second copies, swap the roles.
+primaries' requests, drop copies before a shutdown, replace the second copies, swap the roles.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -27,7 +27,13 @@ from manager.orchestration.scheduler.volume_nodes import replication_of
 from manager.orchestration.slots.transitions import stop
 from manager.orchestration.tasks.clock_skew import is_in_future
 from manager.orchestration.tasks.stop_order import dependents_of, end_of_wait, is_being_emptied
-from manager.state.view import View, incarnation_of, is_confirmed, is_shutting_down
+from manager.state.view import (
+    View,
+    goes_on_alone,
+    incarnation_of,
+    is_confirmed,
+    is_shutting_down,
+)
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Decision, Failure, Group, Update
 from shoal.model.ids import IdSource, NodeID
@@ -99,7 +105,18 @@ class _Roles:
     def urgent_steps(self) -> list[Group]:
         """Return the steps for which writes wait."""
         granted = (grant(self._view, volume, self._now) for volume in self._volumes)
-        return self._failover() or [group for group in granted if group is not None]
+        answers = (group for group in granted if group is not None)
+        return self._failover() or list(answers) or self._drops_before_shutdown()
+
+    def _drops_before_shutdown(self) -> list[Group]:
+        """Drop the copies of a node without which writes would wait for a quorum."""
+        dropped = [
+            (volume, rules.dropped(record, record.secondary))
+            for volume, record in zip(self._volumes, self._records, strict=True)
+            if record.is_redundant and goes_on_alone(self._view, record)
+            if self._has_working_primary(record)
+        ]
+        return self._changing(dropped, "go on with one copy while the quorum is away")
 
     def _failover(self) -> list[Group]:
         """Promote the other copies of volumes that have lost their primary: all or none."""

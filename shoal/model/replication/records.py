@@ -115,7 +115,8 @@ class AssignedReplication(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         discards: may name an earlier volume with the name of one in `records`, which then waits
             until that is deleted.
         addresses: the cluster IP addresses of the nodes in `records`, by node ID.
-        down: those of these nodes that are down; a reason to ask for a drop at once.
+        down: those of these nodes that are down, or are shutting down with the quorum. Their
+            copies do not catch up, and a starting primary asks for a drop at once.
         unconfirmed: the names of the records that are withheld (rule 8). The node must not
             create a plain volume in the place of one.
         histories: one for each of `records` (rule 9).

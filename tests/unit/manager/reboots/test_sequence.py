@@ -98,23 +98,6 @@ def test_manager_with_a_second_copy_is_before_a_worker_only_if_the_quorum_lasts(
     assert servers.reboot() == (order, {"db": restarts})
 
 
-@pytest.mark.parametrize(
-    ("managers", "primary", "secondary", "waits"),
-    [
-        (1, "n1", "n3", True),
-        (1, "n3", "n1", True),
-        (1, "n1", "n2", False),
-        (3, "n1", "n3", False),
-    ],
-)
-def test_plan_warns_of_writes_that_wait_for_a_manager(managers, primary, secondary, waits):
-    servers = Servers(3, managers)
-    servers.database("db", primary, secondary)
-    view = servers.tables
-    plan = reboot_plan(view, [view.node("n3")], servers.leader, servers.now, Ids("p"))
-    assert ["db cannot write to db while" in text for text in plan.warnings] == [True] * waits
-
-
 def test_stop_first_services_move_to_nodes_that_have_had_their_turn():
     servers = Servers(4)
     for name, node in zip("abcd", ("n1", "n1", "n2", "n4"), strict=True):

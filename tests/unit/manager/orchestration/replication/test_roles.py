@@ -4,14 +4,16 @@ import pytest
 from msgspec.structs import replace
 
 from manager.orchestration.nodes.shutdowns import moves_are_done
+from shoal.model.objects import ManagerInfo
 from shoal.model.replication.records import DiscardedCopy
 from shoal.model.replication.reports import Ask, CopyState, NodeReplication
 from shoal.model.replication.requests import Action
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES
+from shoal.model.shutdowns import NodeShutdown, Stage
 from shoal.model.spec.task import Placement
-from shoal.model.states import TaskState
+from shoal.model.states import NodeRole, TaskState
 from shoal.model.volumes.locations import OutdatedCopy
-from tests.unit.manager.orchestration.nodes.test_shutdowns import request_reboot
+from tests.unit.manager.orchestration.nodes.test_shutdowns import report, request_reboot
 from tests.unit.manager.orchestration.replication.cluster import GIB, Agent, Cluster
 
 
@@ -337,6 +339,58 @@ def test_shutdown_swaps_the_roles_and_is_done_once_the_task_runs(cluster):
     cluster.run()
     assert (cluster.roles(), cluster.place()) == ("n2 n1", "n2")
     assert moves_are_done(cluster.tables, "n1")
+
+
+def add_managers(cluster, *names):
+    for name in names:
+        cluster.set_node(name, role=NodeRole.MANAGER, manager=ManagerInfo(addr=name))
+    cluster.run()
+
+
+@pytest.mark.parametrize(
+    ("managers", "leaving", "roles"),
+    [
+        (["n2"], "n2", "n1 (n2)"),
+        (["n1"], "n1", "n2 (n1)"),
+        (["n2", "n3"], "n2", "n1 (n2)"),
+        (["n3"], "n2", "n1 n2"),
+        (["n1", "n2", "n3"], "n2", "n1 n2"),
+    ],
+)
+def test_copy_of_a_node_that_takes_the_quorum_along_is_stale_until_it_is_back(
+    cluster, managers, leaving, roles
+):
+    add_managers(cluster, *managers)
+    report(cluster, leaving, shuts_down=True)
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == (roles, roles[:2])
+    assert cluster.tables.keyed(NodeShutdown, leaving).stage is Stage.RELEASED
+    report(cluster, leaving, "b2")
+    cluster.run()
+    assert cluster.record().is_redundant
+
+
+def test_only_manager_stays_until_the_primary_has_saved_the_drop(cluster):
+    add_managers(cluster, "n2")
+    primary = cluster.agents["n1"]
+    primary.asks["data"], primary.apply = None, lambda _: None
+    report(cluster, "n2", shuts_down=True)
+    cluster.run()
+    assert cluster.roles() == "n1 (n2)"
+    assert not moves_are_done(cluster.tables, "n2")
+    del primary.apply
+    cluster.run(2)
+    assert moves_are_done(cluster.tables, "n2")
+
+
+def test_both_copies_stay_current_if_both_nodes_shut_down(cluster):
+    add_managers(cluster, "n2")
+    cluster.agents["n1"].asks["data"] = None  # it asks only about a silent copy
+    for node in ("n1", "n2"):
+        report(cluster, node, shuts_down=True)
+    cluster.run()
+    assert cluster.roles() == "n1 n2"
+    assert moves_are_done(cluster.tables, "n2")
 
 
 def test_shutdown_makes_no_new_copy_if_the_second_one_is_away(cluster):
