@@ -37,12 +37,12 @@ class Database:
         self.cluster = cluster
         self.synced: list[str] = []
 
-    def create(self) -> None:
+    def create(self, constraint: str = "node.role==worker") -> None:
         labels = "volume-label=shoal.volumes.copies=2,volume-label=shoal.volumes.size=64m"
         self.cluster.docker(
             "m1",
             *("service", "create", "-d", "--no-resolve-image", "--init", "--name", "db"),
-            *("--constraint=node.role==worker", "--restart-delay=200ms"),
+            *(f"--constraint={constraint}", "--restart-delay=200ms"),
             *("--mount", f"source=data,target=/data,{labels}", "busybox", "sleep", "9999"),
         )
 
