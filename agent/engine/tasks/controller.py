@@ -252,6 +252,7 @@ class EngineController:
             raise OwnerEnded(reason)
 
     async def _before_stop(self, container: Container) -> None:
+        self._files.note_stopping(container)
         await sidecars.stop_sidecars(self._engine.registry, container)
         await lifecycle_hooks.pre_stop(self._engine.execs, self._task, container)
 

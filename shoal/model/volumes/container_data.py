@@ -66,7 +66,9 @@ class LeftBecause(StrEnum):
     MOVED = "moved"
     """A reboot, a drain, a failover or rebalancing has moved it to another node."""
     LATE_CHANGES = "late-changes"
-    """The old container changed them after they were copied for a start-first restart."""
+    """The old container changed them after they were copied for a start-first restart.
+    If its successor has started again for that, they are what the successor saved meanwhile.
+    """
 
 
 class LeftFiles(SwarmJSON, frozen=True, kw_only=True):
