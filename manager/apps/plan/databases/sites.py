@@ -68,12 +68,15 @@ def data_targets(spec: ServiceSpec) -> dict[str, object]:
     return {m.target: None if m.read_only else storage_of(m) for m in mounts_in(spec)}
 
 
-def sites_of(after: View, step: ServiceStep) -> Iterator[Site]:
-    """Yield where a step's tasks meet existing files. `after` has the plan's changes."""
+def sites_of(after: View, step: ServiceStep, renamed: Service | None = None) -> Iterator[Site]:
+    """Yield where a step's tasks meet existing files. `after` has the plan's changes.
+
+    `renamed` is the service that has had a new service's files.
+    """
     service = after.service_named(step.spec.name)
     if service is None:
         return
-    record = adopted_volumes(after, step.before)
+    record, before = adopted_volumes(after, step.before), step.before or renamed
     for slot, identity in sorted(_slots(after, step)):
         node = after.node(identity)
         if node is None or is_abandoned(after, step.spec, node.id, node.hostname):
@@ -81,7 +84,7 @@ def sites_of(after: View, step: ServiceStep) -> Iterator[Site]:
         names = record.names if record and record.node_id == node.id else {}
         adopted = {clean_path(path): Place("volume", name) for path, name in names.items()}
         if new := layout_of(service, slot, node, adopted):
-            old = layout_of(step.before, slot, node, adopted) if step.before else None
+            old = layout_of(before, slot, node, adopted) if before else None
             yield Site(node, old, new)
 
 

@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from manager.agents.node_queries import AskAgent
 from manager.apps.intents.kinds import Restore, Rollback
 from manager.apps.plan.databases import wording
@@ -42,7 +44,8 @@ async def survey_databases(
     view: Tables, target: Target, plan: DeployPlan, operations: ClusterOperations, ask: AskAgent
 ) -> Findings:
     """Return the findings. No node is asked about a service that starts as it did before."""
-    steps = [step for step in plan.services if _needs_check(view, target, step)]
+    pairs = ((step, _as_update(step, plan)) for step in plan.services)
+    steps = [pair for pair in pairs if any(_needs_check(view, target, step) for step in pair)]
     if not steps or isinstance(target.intent, Restore):
         return Findings()
     after = Draft(view)
@@ -50,9 +53,9 @@ async def survey_databases(
     survey = _Survey(view, plan.services, operations, Evidence(operations.me, ask))
     is_rollback = isinstance(target.intent, Rollback)
     checks = (
-        survey.check(step, site, is_rollback=is_rollback)
-        for step in steps
-        for site in sites_of(after, step)
+        survey.check(update, site, is_rollback=is_rollback)
+        for step, update in steps
+        for site in sites_of(after, step, update.before)
     )
     found = dict.fromkeys(await run_all(checks))
     return Findings(
@@ -61,6 +64,15 @@ async def survey_databases(
         risks=tuple(finding for finding in found if isinstance(finding, RiskyChange)),
         transitions=tuple(finding for finding in found if isinstance(finding, Transition)),
     )
+
+
+def _as_update(step: ServiceStep, plan: DeployPlan) -> ServiceStep:
+    """Treat a new service that takes the files of a removed one as that service, renamed."""
+    for other in plan.services if step.before is None else ():
+        gone = other.before if other.action is Action.REMOVE else None
+        if gone and set(data_mounts(gone.spec).values()).intersection(step.new_storage):
+            return replace(step, before=gone)
+    return step
 
 
 def _needs_check(view: View, target: Target, step: ServiceStep) -> bool:

@@ -118,6 +118,21 @@ async def test_postgres_on_another_debian_is_risky(shop):
 
 
 @simulated
+async def test_renamed_database_is_compared_with_the_server_that_had_its_files(shop):
+    shop.databases.images |= SYSTEMS
+    for at, old, new, advice in (
+        (DATA, "pg:bookworm", "pg:trixie", "from Debian 12 to Debian 13"),
+        (MYSQL, "mysql:8.0", "mysql:8.4", "skip no LTS series"),
+    ):
+        await running(shop, db(old, at))
+        (risk,) = await shop.risks(db(new, at, key="renamed"), remove_orphans=True)
+        assert advice in risk
+        assert not await shop.risks(db(old, at, key="renamed"), remove_orphans=True)
+        elsewhere = await shop.risks(db(new, at, "other", "renamed"), remove_orphans=True)
+        assert advice not in " ".join(elsewhere)
+
+
+@simulated
 async def test_postgres_image_that_cannot_be_read_is_risky_unless_its_tag_tells(shop):
     shop.databases.images |= SYSTEMS
     await running(shop, db("pg:bookworm"))
