@@ -12,6 +12,7 @@ import stat
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from agent.disk.file_ids import file_id
 from shoal.common.clock import monotonic
 from shoal.model.volumes.room import CopySize
 
@@ -57,7 +58,7 @@ def size_of(directory: Path) -> int:
     length limit are not counted.
     """
     total = 0
-    seen: set[tuple[int, int]] = set()
+    seen: set[int] = set()
     pending = [str(directory)]
     while pending:
         with contextlib.suppress(OSError), os.scandir(pending.pop()) as entries:
@@ -77,8 +78,8 @@ def measure_files(directory: Path) -> tuple[int, int]:
         with os.scandir(pending.pop()) as entries:
             for entry in entries:
                 status = entry.stat(follow_symlinks=False)
-                if status.st_ino not in inodes:
-                    inodes.add(status.st_ino)
+                if file_id(status) not in inodes:
+                    inodes.add(file_id(status))
                     size += status.st_blocks * 512
                 if entry.is_dir(follow_symlinks=False):
                     pending.append(entry.path)
@@ -97,10 +98,10 @@ def copy_size(directory: Path) -> CopySize:
                     status = entry.stat(follow_symlinks=False)
                     if stat.S_ISDIR(status.st_mode):
                         pending.append(entry.path)
-                    elif status.st_ino in linked:
+                    elif file_id(status) in linked:
                         continue
                     elif status.st_nlink > 1:
-                        linked.add(status.st_ino)
+                        linked.add(file_id(status))
                     files += 1
                     expected += status.st_blocks * 512
                     least += _written_bytes(entry.path, status)
@@ -131,13 +132,13 @@ def _written_bytes(path: str, status: os.stat_result) -> int:
     return written
 
 
-def _size_of_file(entry: os.DirEntry[str], seen: set[tuple[int, int]]) -> int:
+def _size_of_file(entry: os.DirEntry[str], seen: set[int]) -> int:
     try:
         status = entry.stat(follow_symlinks=False)
     except OSError:
         return 0  # deleted in the meantime
     if status.st_nlink > 1:
-        if (status.st_dev, status.st_ino) in seen:
+        if file_id(status) in seen:
             return 0
-        seen.add((status.st_dev, status.st_ino))
+        seen.add(file_id(status))
     return min(status.st_size, max(status.st_blocks * 512, _MAY_BE_INLINE))

@@ -21,6 +21,7 @@ from agent.backups.consistency.moved_files import Survey
 from agent.backups.consistency.open_files import OpenFiles
 from agent.backups.files.volume_walk import Visit, files_in
 from agent.disk.change_times import CLOCK_LAG_NS, settle
+from agent.disk.file_ids import file_id
 from shoal.common.linux import libc
 
 _MAX_WATCHED = 2000
@@ -100,18 +101,20 @@ class ChangeWatch:
         """Hash the files that have changed since a time. More may be skipped than before."""
         self.active = {path: s for path, s in self.active.items() if not self._skips(path)}
         for path, status in self.active.items():
-            with opened(self._volume, path, status.st_ino) as file:
+            with opened(self._volume, path, status) as file:
                 if file is not None:
                     self._watch(file, recent_ns)
 
     def _watch(self, file: int, recent_ns: int) -> None:
         status = os.fstat(file)
         if status.st_ino in self._mapped and not settle(file, status, 0):
-            self._unstamped.add(status.st_ino)
+            self._unstamped.add(file_id(status))
         status = os.fstat(file)
-        if status.st_ctime_ns >= recent_ns or status.st_ino in self._unstamped:
+        if status.st_ctime_ns >= recent_ns or file_id(status) in self._unstamped:
             digest = digest_of(file, status.st_size, self._stop)
-            self._watched[status.st_ino] = _Watched(libc.birth_ns(file), status.st_size, digest)
+            self._watched[file_id(status)] = _Watched(
+                libc.birth_ns(file), status.st_size, digest
+            )
 
     @property
     def is_quiet(self) -> bool:
@@ -121,7 +124,7 @@ class ChangeWatch:
         """Return what has happened to the active files so far, and all that have changed."""
         changed = []
         for path, before in self.active.items():
-            with opened(self._volume, path, before.st_ino) as file:
+            with opened(self._volume, path, before) as file:
                 if file is not None and self._may_differ(now := os.fstat(file), self.began_ns):
                     changed.append((path, now))
         return self._sort(changed), {path for path, _ in changed}
@@ -143,7 +146,7 @@ class ChangeWatch:
 
     def _may_differ(self, status: os.stat_result, since_ns: int) -> bool:
         if status.st_ino in self._mapped:  # only the first write to a page sets the ctime
-            return status.st_ctime_ns >= self.began_ns or status.st_ino in self._unstamped
+            return status.st_ctime_ns >= self.began_ns or file_id(status) in self._unstamped
         return status.st_ctime_ns >= since_ns
 
     def _sort(self, changed: Iterable[tuple[str, os.stat_result]]) -> Changes:
@@ -151,10 +154,10 @@ class ChangeWatch:
         unwatched: dict[str, os.stat_result] = {}
         older: dict[str, os.stat_result] = {}
         for path, status in changed:
-            with opened(self._volume, path, status.st_ino) as file:
+            with opened(self._volume, path, status) as file:
                 if file is None:
                     continue
-                born_ns, before = libc.birth_ns(file), self._watched.get(status.st_ino)
+                born_ns, before = libc.birth_ns(file), self._watched.get(file_id(status))
                 # A rename, a new link or a new owner sets only the ctime.
                 was_written = status.st_mtime_ns >= self.began_ns
                 if was_written and self._is_manifest(path):
@@ -183,7 +186,7 @@ class ChangeWatch:
         return {
             path: status.st_size > size
             for path, status in files.items()
-            if (size := self.before.size_of(status.st_ino))
+            if (size := self.before.size_of(status))
         }
 
     def _has_only_grown(self, file: int, before: _Watched) -> bool:

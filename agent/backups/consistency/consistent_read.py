@@ -25,6 +25,7 @@ from agent.backups.consistency.open_files import OpenFiles
 from agent.backups.consistency.partial_copy import PartialCopy
 from agent.backups.consistency.torn_reads import TornRead, TornReads
 from agent.backups.files.volume_walk import Visit
+from agent.disk.file_ids import file_id
 from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
@@ -174,7 +175,7 @@ class ConsistentRead:
         self, stack: AsyncExitStack, paths: frozenset[str], wanted: Wanted, pause: Pause | None
     ) -> None:
         known = (status for path, status in self._watch.active.items() if path in paths)
-        size = sum({s.st_ino: min(s.st_size, s.st_blocks * 512) for s in known}.values())
+        size = sum({file_id(s): min(s.st_size, s.st_blocks * 512) for s in known}.values())
         async with AsyncExitStack() as attempt:
             target = await attempt.enter_async_context(self._staging())
             copy = self._partial_copy(target, paths, wanted)

@@ -21,8 +21,8 @@ class Stopped(Exception):
 
 
 @contextmanager
-def opened(volume: Path, path: str, inode: int) -> Iterator[int | None]:
-    """Yield a descriptor of a regular file; None if the path no longer has this inode."""
+def opened(volume: Path, path: str, status: os.stat_result) -> Iterator[int | None]:
+    """Yield a descriptor of a regular file; None if the path no longer has the same file."""
     try:
         held = open_without_symlinks(volume, path, os.O_PATH)
     except OSError as error:
@@ -32,7 +32,7 @@ def opened(volume: Path, path: str, inode: int) -> Iterator[int | None]:
         return
     try:
         link = f"/proc/self/fd/{held}"
-        if os.fstat(held).st_ino != inode or not os.path.isfile(link):
+        if not os.path.samestat(os.fstat(held), status) or not os.path.isfile(link):
             yield None
             return
         with open(link, "rb", buffering=0) as file:

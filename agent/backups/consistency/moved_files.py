@@ -20,6 +20,7 @@ from agent.backups.consistency.contents import Stopped
 from agent.backups.consistency.number_table import NumberTable
 from agent.backups.databases.detection import below
 from agent.disk.change_times import CLOCK_LAG_NS
+from agent.disk.file_ids import file_id
 from shoal.common.linux import libc
 
 _WALKS, _FULL_WALKS = 8, 2
@@ -36,27 +37,32 @@ def _key(path: str) -> int:
     return hash(path if path.isascii() else _NOT_UTF8.sub("\ufffd", path))
 
 
+def _file_key(status: os.stat_result) -> int:
+    """Like `file_id`, but within the 64 bits of a `NumberTable`."""
+    return hash((status.st_dev, status.st_ino))
+
+
 def _microseconds(nanoseconds: int) -> int:
     return max(-_MAX_MICROSECONDS, min(nanoseconds // 1000, _MAX_MICROSECONDS))
 
 
 class Survey:
-    """The files of a volume before a read, by inode."""
+    """The files of a volume before a read, by device and inode."""
 
     def __init__(self) -> None:
         self._files = NumberTable(3)
 
     def add(self, path: str, status: os.stat_result) -> None:
         modified = _microseconds(status.st_mtime_ns)
-        self._files.add(status.st_ino, _key(path), modified, status.st_size)
+        self._files.add(_file_key(status), _key(path), modified, status.st_size)
 
-    def size_of(self, inode: int) -> int:
+    def size_of(self, status: os.stat_result) -> int:
         """Return 0 for a file that was missing."""
-        return next((size for _, _, size in self._files.rows_of(inode)), 0)
+        return next((size for _, _, size in self._files.rows_of(_file_key(status))), 0)
 
-    def names_of(self, inode: int) -> dict[int, int]:
+    def names_of(self, status: os.stat_result) -> dict[int, int]:
         """Return the mtime that the file had, by the key of each of its paths."""
-        return {key: modified for key, modified, _ in self._files.rows_of(inode)}
+        return {key: modified for key, modified, _ in self._files.rows_of(_file_key(status))}
 
     def names(self) -> Iterator[tuple[int, int]]:
         return ((key, modified) for key, modified, _ in self._files)
@@ -93,7 +99,7 @@ class MovedFiles:
     """Examines a volume after a read that began at `began_ns`.
 
     Args:
-        shown: by inode, the paths of the entries that the reader's view has held in place.
+        shown: by `file_id`, the paths of the entries that the reader's view has held in place.
     """
 
     def __init__(
@@ -120,13 +126,13 @@ class MovedFiles:
         missed = set[str]()
         arrivals: dict[tuple[int, int], str] = {}
         for file in self._suspects():
-            names = self._survey.names_of(file.status.st_ino)
+            names = self._survey.names_of(file.status)
             if skips(file.path):
                 continue
             if not self._is_saved(file, names, saved):
                 if len(missed) < _MAX_MISSED and self._is_old(file):
                     missed.add(file.path)
-            elif _key(file.path) not in names and file.status.st_ino not in self._shown:
+            elif _key(file.path) not in names and file_id(file.status) not in self._shown:
                 modified = _microseconds(file.status.st_mtime_ns)
                 if len(arrivals) < _MAX_ARRIVALS and self._is_old(file):
                     arrivals[_key(file.path), modified] = file.path
@@ -160,13 +166,13 @@ class MovedFiles:
         with suppress(FileNotFoundError, NotADirectoryError), below(self._volume, parent) as at:
             held = os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=at)
             try:
-                if os.fstat(held).st_ino == file.status.st_ino:
+                if os.path.samestat(os.fstat(held), file.status):
                     born_ns = libc.birth_ns(held)
                     return (born_ns or modified_ns) < self._began_ns
             finally:
                 os.close(held)
         # It has moved again. If this does not recognize it, the next walk finds it.
-        times = self._survey.names_of(file.status.st_ino).values()
+        times = self._survey.names_of(file.status).values()
         return modified_ns < self._began_ns and _microseconds(modified_ns) in times
 
     def _suspects(self) -> Iterator[_Suspect]:
@@ -211,7 +217,7 @@ class MovedFiles:
                 except FileNotFoundError:
                     continue
                 path = os.path.join(directory.path, entry.name)
-                shown_as = self._shown.get(status.st_ino)
+                shown_as = self._shown.get(file_id(status))
                 shown_as = shown_as or os.path.join(directory.shown_as, entry.name)
                 may_have_moved = directory.may_have_moved or (
                     has_changed and status.st_ctime_ns >= self._began_ns

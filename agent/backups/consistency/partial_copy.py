@@ -31,6 +31,7 @@ from agent.backups.consistency.instant_copy import (
 )
 from agent.backups.databases.detection import below
 from agent.disk.change_times import CLOCK_LAG_NS, settle, stamp_of
+from agent.disk.file_ids import file_id
 from shoal.common.aio.copy_watch import in_watched_thread
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import monotonic
@@ -158,9 +159,9 @@ class PartialCopy:
                     self._listings[parent] = listing
                     room -= len(listing.others)
             self._list_frozen(room)
-            for inode in _copied_inodes(before) - _copied_inodes(self._listings):
-                (self._target / str(inode)).unlink()
-                self._settled.pop(inode, None)
+            for copied_id in _copied_ids(before) - _copied_ids(self._listings):
+                (self._target / str(copied_id)).unlink()
+                self._settled.pop(copied_id, None)
             return self._has_changed or _entries(before) != _entries(self._listings)
 
     def _is_current(self) -> bool:
@@ -168,7 +169,7 @@ class PartialCopy:
         for parent, listing in self._listings.items():
             for name, copied in listing.copied.items():
                 path = os.path.join(parent, name)
-                with opened(self._volume, path, copied.status.st_ino) as file:
+                with opened(self._volume, path, copied.status) as file:
                     if file is None or stamp_of(os.fstat(file)) != stamp_of(copied.status):
                         return False
         return True
@@ -176,17 +177,17 @@ class PartialCopy:
     def shows_original(self, path: str, status: os.stat_result) -> bool:
         """Whether a reader of the view may get a file from the volume itself."""
         parent, name = os.path.split(path)
-        if (listing := self._listings.get(parent)) is None or status.st_ino in self._mounted:
+        if (listing := self._listings.get(parent)) is None or file_id(status) in self._mounted:
             return True
         return name in listing.others if listing.metadata else name not in listing.copied
 
     def shown_paths(self) -> dict[int, str]:
-        """Return the path in the view of each entry of the last pass, by its inode."""
+        """Return the path in the view of each entry of the last pass, by its `file_id`."""
         shown = {}
         for parent, listing in (self._listings | self._frozen_listings).items():
             copied = {name: file.status for name, file in listing.copied.items()}
             for name, status in (listing.others | copied).items():
-                shown[status.st_ino] = os.path.join(parent, name)
+                shown[file_id(status)] = os.path.join(parent, name)
         return shown
 
     def _list_frozen(self, room: int) -> None:
@@ -204,10 +205,10 @@ class PartialCopy:
         for parent, listing in self._frozen_listings.items():
             for name, status in list(listing.others.items()):
                 is_single = status.st_nlink == 1 or stat.S_ISDIR(status.st_mode)
-                if is_single and shown[status.st_ino] != os.path.join(parent, name):
+                if is_single and shown[file_id(status)] != os.path.join(parent, name):
                     del listing.others[name]  # it has moved, and was listed twice
             for name, status in before[parent].others.items() if parent in before else ():
-                if status.st_ino not in shown and not self._is_paused:
+                if file_id(status) not in shown and not self._is_paused:
                     listing.others.setdefault(name, status)
 
     def _copy_directory(self, parent: str, directory: int, room: int) -> _Listing:
@@ -226,7 +227,7 @@ class PartialCopy:
                 continue
             is_wanted = name in own or (bool(own) and self._wanted(path, status))
             if is_wanted and stat.S_ISREG(status.st_mode) and not self._skips(path):
-                with opened(self._volume, path, status.st_ino) as file:
+                with opened(self._volume, path, status) as file:
                     if file is not None:
                         listing.copied[name] = self._copy_file(file)
             elif is_listed:
@@ -235,11 +236,11 @@ class PartialCopy:
 
     def _copy_file(self, file: int) -> _Metadata:
         status = (metadata := _metadata_of(file)).status
-        if self._settled.get(status.st_ino) == stamp_of(status):
+        if self._settled.get(file_id(status)) == stamp_of(status):
             return metadata
         if not self._is_paused and settle(file, status, SETTLED_SECONDS):
-            self._settled[status.st_ino] = stamp_of(status)
-        copy = os.open(self._target / str(status.st_ino), os.O_RDWR | os.O_CREAT, 0o600)
+            self._settled[file_id(status)] = stamp_of(status)
+        copy = os.open(self._target / str(file_id(status)), os.O_RDWR | os.O_CREAT, 0o600)
         try:
             if self._may_clone and status.st_size and clone(file, copy):
                 self._has_changed = True
@@ -257,26 +258,26 @@ class PartialCopy:
         for number, (parent, listing) in enumerate(sorted(listings.items())):
             (staged := self._target / f"directory-{number}").mkdir()
             for name, metadata in listing.copied.items():
-                os.link(self._target / str(metadata.status.st_ino), staged / name)
+                os.link(self._target / str(file_id(metadata.status)), staged / name)
                 _apply(metadata, staged / name)
                 if listing.metadata is None:
                     covers.append((f"{staged.name}/{name}", os.path.join(parent, name)))
             for name, status in listing.others.items():
                 (Path.mkdir if stat.S_ISDIR(status.st_mode) else Path.touch)(staged / name)
                 path = os.path.join(parent, name)
-                inode = 0 if self._skips(path) else status.st_ino
-                kept.append((path, f"{staged.name}/{name}", inode))
-                self._mounted.add(inode)
+                entry_id = 0 if self._skips(path) else file_id(status)
+                kept.append((path, f"{staged.name}/{name}", entry_id))
+                self._mounted.add(entry_id)
             if listing.metadata is not None:
                 _apply(listing.metadata, staged)
                 covers.append((staged.name, parent))
-        for inode in _copied_inodes(self._listings):
-            (self._target / str(inode)).unlink()
+        for copied_id in _copied_ids(self._listings):
+            (self._target / str(copied_id)).unlink()
         plan = {
             "kept": kept,
             "covers": covers,
             "listed": {
-                parent: listing.metadata.status.st_ino
+                parent: file_id(listing.metadata.status)
                 for parent, listing in listings.items()
                 if listing.metadata is not None
             },
@@ -292,8 +293,8 @@ class PartialCopy:
         return [path for path in missed if os.path.dirname(path) in self._listings]
 
 
-def _copied_inodes(listings: dict[str, _Listing]) -> set[int]:
-    return {file.status.st_ino for one in listings.values() for file in one.copied.values()}
+def _copied_ids(listings: dict[str, _Listing]) -> set[int]:
+    return {file_id(file.status) for one in listings.values() for file in one.copied.values()}
 
 
 def _entries(listings: dict[str, _Listing]) -> set[tuple[str, str]]:

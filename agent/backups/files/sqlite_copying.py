@@ -93,7 +93,7 @@ def _copy_in_child(volume: str, path: str, copy: str, seen: list[str] | None) ->
 def _enter(volume: str, path: str, seen: list[str] | None) -> str:
     """Confine this process to where a database has its journals; return its path there."""
     if seen is None:
-        confine(volume)
+        confine(volume, flags=0)  # the view is restricted, and a new one would hide its mounts
         return f"/{path}"
     root, destination = seen
     source = os.path.join(volume, path)

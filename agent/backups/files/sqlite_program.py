@@ -19,6 +19,7 @@ import sys
 from collections.abc import Iterator
 from itertools import chain
 
+from agent.backups.files.safe_mount import enter_view
 from shoal.common.linux import libc
 
 _HEADER = b"SQLite format 3\0"
@@ -27,11 +28,7 @@ _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 
 def main(volume: str, copies: str, mounts: str) -> None:
     libc.die_with_parent()
-    os.unshare(os.CLONE_NEWNS)
-    libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
-    libc.mount(volume, volume, libc.MS_BIND)
-    flags = libc.MS_REMOUNT | libc.MS_BIND | libc.MS_NODEV | libc.MS_NOSYMFOLLOW
-    libc.mount(None, volume, flags)
+    enter_view(volume, is_read_only=False)
     databases, copied = _databases(volume, os.path.join(copies, "candidates")), "{}"
     if (first := next(databases, None)) is not None:
         from agent.backups.files.sqlite_copying import copy_all

@@ -6,7 +6,7 @@ and each copy that `sqlite_program` has left in COPIES (or `-`) covers its datab
 `restore`, the command cannot reserve a whole file at once, which would outrun `room_guard`.
 INSTANT (or `-`) is the directory of a finished `PartialCopy`, which the view then shows.
 
-Runs in isolated Python, so it imports only the standard library and `libc`.
+Runs in isolated Python, so it imports only the standard library and its helpers.
 """
 
 import os
@@ -14,6 +14,8 @@ import stat
 import sys
 from contextlib import suppress
 
+from agent.backups.files.safe_mount import enter_view
+from agent.disk.file_ids import file_id
 from shoal.common.linux import libc
 
 _FLAGS = libc.MS_REMOUNT | libc.MS_BIND | libc.MS_NODEV | libc.MS_NOSUID | libc.MS_NOSYMFOLLOW
@@ -22,10 +24,7 @@ _GONE = (FileNotFoundError, NotADirectoryError)
 
 
 def main(mode: str, directory: str, copies: str, instant: str, *command: str) -> None:
-    os.unshare(os.CLONE_NEWNS)
-    libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
-    libc.mount(directory, directory, libc.MS_BIND)
-    libc.mount(None, directory, _FLAGS | (libc.MS_RDONLY if mode == "ro" else 0))
+    enter_view(directory, is_read_only=mode == "ro")
     if instant != "-":
         _show_instant(directory, instant)
     if copies != "-" and any(name.isdigit() for name in os.listdir(copies)):
@@ -44,29 +43,31 @@ def _show_instant(directory: str, instant: str) -> None:
     began_ns, frozen = plan["began_ns"], set(plan["frozen"])
     libc.mount(instant, instant, libc.MS_BIND)
     pending = [
-        (path, os.path.join(instant, staged), inode)
-        for path, staged, inode in plan["kept"]
-        if not _keep(os.path.join(directory, path), os.path.join(instant, staged), inode)
+        (path, os.path.join(instant, staged), entry_id)
+        for path, staged, entry_id in plan["kept"]
+        if not _keep(os.path.join(directory, path), os.path.join(instant, staged), entry_id)
     ]
     moved_directories = set[str]()
     for _ in range(_SEARCHES if pending else 0):  # an entry may have been renamed
         places = _places(directory, plan["listed"], moved_directories)
         pending = [
-            (path, placeholder, inode)
-            for path, placeholder, inode in pending
-            if not (inode in places and _keep(places[inode], placeholder, inode, began_ns))
+            (path, placeholder, entry_id)
+            for path, placeholder, entry_id in pending
+            if not (
+                entry_id in places and _keep(places[entry_id], placeholder, entry_id, began_ns)
+            )
         ]
     for path, placeholder, _ in pending:
         if not _keep(os.path.join(directory, path), placeholder, 0):
             (os.rmdir if os.path.isdir(placeholder) else os.unlink)(placeholder)
-    if missed := [path for path, _, inode in pending if inode]:
+    if missed := [path for path, _, entry_id in pending if entry_id]:
         with open(os.path.join(instant, "missed.json"), "w", encoding="ascii") as file:
             json.dump(missed, file)
     libc.mount(None, instant, _FLAGS | libc.MS_RDONLY)
     for staged, path in plan["covers"]:
         if path in frozen and (
             path in moved_directories
-            or _inode_at(os.path.join(directory, path)) != plan["listed"][path]
+            or _id_at(os.path.join(directory, path)) != plan["listed"][path]
         ):
             continue  # its entries were not found, so the reader gets the directory itself
         clone = libc.clone_mount(os.path.join(instant, staged))
@@ -75,8 +76,8 @@ def _show_instant(directory: str, instant: str) -> None:
         os.close(clone)
 
 
-def _keep(original: str, placeholder: str, inode: int, born_before_ns: int = 0) -> bool:
-    """Mount an entry of the volume on its placeholder, if it has this inode; 0 matches any.
+def _keep(original: str, placeholder: str, entry_id: int, born_before_ns: int = 0) -> bool:
+    """Mount an entry of the volume on its placeholder, if it has this ID; 0 matches any.
 
     At another path, only the time of birth tells a file from a new one that has got its inode.
     """
@@ -87,7 +88,7 @@ def _keep(original: str, placeholder: str, inode: int, born_before_ns: int = 0) 
             fits = stat.S_ISDIR(status.st_mode) == os.path.isdir(placeholder)
             if born_before_ns:
                 fits &= (libc.birth_ns(clone) or status.st_mtime_ns) < born_before_ns
-            if fits and inode in (0, status.st_ino):
+            if fits and entry_id in (0, file_id(status)):
                 libc.attach_mount(clone, placeholder, follow_symlinks=False)
                 return True
         finally:
@@ -96,21 +97,23 @@ def _keep(original: str, placeholder: str, inode: int, born_before_ns: int = 0) 
 
 
 def _places(directory: str, listed: dict[str, int], moved: set[str]) -> dict[int, str]:
-    """Return the entries of the listed directories by inode. Add those that left to `moved`."""
+    """Return the entries of the listed directories by ID. Add those that left to `moved`."""
     places: dict[int, str] = {}
-    for parent, inode in listed.items():
+    for parent, entry_id in listed.items():
         path = os.path.join(directory, parent)
-        if _inode_at(path) != inode:
+        if _id_at(path) != entry_id:
             moved.add(parent)
             continue
         with suppress(*_GONE), os.scandir(path) as entries:
-            places.update((entry.inode(), entry.path) for entry in entries)
+            for entry in entries:  # `entry.inode()` is wrong for a mount or a subvolume
+                if found := _id_at(entry.path):
+                    places[found] = entry.path
     return places
 
 
-def _inode_at(path: str) -> int | None:
+def _id_at(path: str) -> int | None:
     try:
-        return os.lstat(path).st_ino
+        return file_id(os.lstat(path))
     except OSError:  # it is gone, or behind a symbolic link
         return None
 

@@ -35,7 +35,8 @@ _FALLOCATE = {"x86_64": (0xC000003E, 285), "aarch64": (0xC00000B7, 47)}
 """By machine: its number in the kernel's audit, and that of the system call."""
 _MFD_CLOEXEC = 0x1
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
-_OPEN_TREE, _MOVE_MOUNT = 428, 429
+_OPEN_TREE, _MOVE_MOUNT, _MOUNT_SETATTR = 428, 429, 442
+_MOUNT_ATTR_NOSYMFOLLOW = 0x200000
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
 _KEEP_SIZE, _PUNCH_HOLE = 0x1, 0x2
@@ -78,6 +79,14 @@ def attach_mount(clone: int, target: StrPath, *, follow_symlinks: bool) -> None:
     """Attach a mount from `clone_mount`, also in another mount namespace."""
     flags = _FROM_EMPTY_PATH | follow_symlinks * _TO_SYMLINKS
     check(LIBC.syscall(_MOVE_MOUNT, clone, b"", AT_FDCWD, os.fsencode(target), flags), target)
+
+
+def restrict_mounts(target: StrPath, flags: int) -> None:
+    """Add `MS_RDONLY` or `MS_NO…` flags to a mount and all below it. Needs Linux 5.14."""
+    added = flags & ~MS_NOSYMFOLLOW | bool(flags & MS_NOSYMFOLLOW) * _MOUNT_ATTR_NOSYMFOLLOW
+    change = (ctypes.c_uint64 * 4)(added)
+    path, size = os.fsencode(target), ctypes.c_size_t(ctypes.sizeof(change))
+    check(LIBC.syscall(_MOUNT_SETATTR, AT_FDCWD, path, _AT_RECURSIVE, change, size), target)
 
 
 def memfd_create(name: str) -> int:

@@ -21,6 +21,7 @@ from typing import override
 import msgspec
 
 from agent.build.builder.sources.known_files import KnownFile, KnownFiles
+from agent.disk.file_ids import file_id
 from agent.disk.layer_format import KEPT_ATTRIBUTES
 from agent.runtime.oci.rootfs import open_inside
 from shoal.model.errors import InvalidArgument, NotFound
@@ -297,8 +298,7 @@ def _attributes(descriptor: int) -> bytes:
 
 
 def _shared_inode(status: os.stat_result) -> int:
-    """Include the device, because each file system numbers its own inodes."""
-    return status.st_dev << 64 | status.st_ino if status.st_nlink > 1 else 0
+    return file_id(status) if status.st_nlink > 1 else 0
 
 
 def _encoded(name: str) -> bytes:
