@@ -11,7 +11,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from scripts.reference.markdown import REFERENCE, code_list, filled
 from shoal.cli.__main__ import GROUPS, VERBS, build_parser
 from shoal.cli.backup.files import CREDENTIALS_HELP
-from shoal.cli.help.examples import examples_of
 from shoal.cli.help.layout import is_connection_flag
 from shoal.cli.help.parser import Parser
 from shoal.common.host.config import setting_descriptions
@@ -19,8 +18,8 @@ from shoal.common.host.config import setting_descriptions
 PAGE = REFERENCE / "cli.md"
 _SHARED_BY = 3
 """An argument or option that is the same in this many commands is described once."""
-_SAME_OPTIONS = 2
-"""A command that has this many options of an earlier command refers to that command."""
+_REPEATED_WORDS = 12
+"""A command refers to an earlier one instead of repeating this many words of its options."""
 _CLUSTER = "--cluster"
 _LITERAL = re.compile(r"(`[^`]*`)")
 
@@ -107,8 +106,6 @@ def _section(parser: Parser, shared: Shared, earlier: Sequence[Parser]) -> Itera
     flags = {_name(parser, action) for action in arguments if action.option_strings}
     if shared_flags := sorted(flags - own.keys() - {_CLUSTER}):
         yield f"Shared: {code_list(shared_flags)}."
-    if not parser.commands and (examples := _examples(parser)):
-        yield "\n".join(["```sh", *examples, "```"])
 
 
 def _own_items(parser: Parser, shared: Shared) -> dict[str, str]:
@@ -130,13 +127,19 @@ def _described_elsewhere(
     if parser.prog == "shoal host":
         settings = {f"--{key.replace('_', '-')}" for key in setting_descriptions()}
         return "The keys of [`host.toml`](host-toml.md)", [f for f in options if f in settings]
-    if len(options) >= _SAME_OPTIONS:
-        for other in earlier:
-            described = _own_items(other, shared)
-            same = [flag for flag, item in options.items() if described.get(flag) == item]
-            if len(same) >= _SAME_OPTIONS:
-                return f"As for [`{other.prog}`](#{other.prog.replace(' ', '-')})", same
+    repeated = {other: _same_items(options, _own_items(other, shared)) for other in earlier}
+    other = max(repeated, key=lambda other: _word_count(repeated[other]), default=None)
+    if other and _word_count(repeated[other]) >= _REPEATED_WORDS:
+        return f"As for [`{other.prog}`](#{other.prog.replace(' ', '-')})", [*repeated[other]]
     return "", []
+
+
+def _same_items(items: Mapping[str, str], others: Mapping[str, str]) -> dict[str, str]:
+    return {name: item for name, item in items.items() if others.get(name) == item}
+
+
+def _word_count(items: Mapping[str, str]) -> int:
+    return sum(len(item.split()) for item in items.values())
 
 
 def _arguments(parser: Parser) -> list[argparse.Action]:
@@ -153,13 +156,6 @@ def _arguments(parser: Parser) -> list[argparse.Action]:
         and (not is_connection_flag(action) or _CLUSTER in action.option_strings)
         and below.isdisjoint(action.option_strings)
     ]
-
-
-def _examples(parser: Parser) -> list[str]:
-    """Return the examples, unless they only repeat the usage with plain names filled in."""
-    examples = [line for line in examples_of(parser.prog) if line != parser.prog]
-    only_names = re.compile(rf"{parser.prog}( \w[\w./@-]*)+")
-    return [] if all(map(only_names.fullmatch, examples)) else examples
 
 
 def _usage(parser: Parser, arguments: list[argparse.Action]) -> str:

@@ -314,6 +314,8 @@ MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN, 
 """Remove a mesh member that is not a node."""
 MESH_HOST_STATUS = Route("GET", "/shoal/v1/mesh/host", VIEWER, stream=True)
 """Show this host's peers."""
+
+# Internal; steps of `shoal cluster create` and `shoal node`
 MESH_HOST_PREPARE = Route("POST", "/shoal/v1/mesh/host/key", ADMIN, audit="mesh prepare")
 """Prepare this host's key."""
 MESH_HOST_APPLY = Route("PUT", "/shoal/v1/mesh/host", ADMIN, audit="mesh apply")
@@ -462,6 +464,8 @@ TAKE_OVER_STATUS = Route("GET", "/shoal/v1/take-over", ADMIN, stream=True)
 """Show what a restored cluster has paused."""
 TAKE_OVER = Route("POST", "/shoal/v1/take-over", ADMIN)
 """Take over from the old cluster, and resume what is paused."""
+
+# Internal; steps of the commands that recreate, restore or recover a cluster
 RECREATE = Route("POST", "/shoal/v1/recreate", ADMIN, audit="backup recreate")
 """Recreate a cluster on new hosts."""
 RECREATION_STATUS = Route("GET", "/shoal/v1/recreation", ADMIN, stream=True, feature="backups")
@@ -553,6 +557,8 @@ APP_START_EMPTY = Route(
     "POST", "/shoal/v1/apps/{app}/restore/start-empty", DEPLOYER, feature="backups"
 )
 """Start services with empty volumes after a failed restore."""
+
+# Internal; steps of `shoal app restore --deploy`
 DEFINITION_RESTORE_PLAN = Route(
     "POST", "/shoal/v1/apps/{app}/recovery/plan", ADMIN, stream=True, feature="recovery"
 )
@@ -587,6 +593,8 @@ VOLUME_USE = Route("POST", "/shoal/v1/volume/use", ADMIN)
 """Use an outdated copy."""
 SHARE_FORGET = Route("DELETE", "/shoal/v1/share", ADMIN, audit="share forget")
 """Forget a network share."""
+
+# Internal; steps of `shoal volume`'s commands
 VOLUME_PLACES = Route("GET", "/shoal/v1/volume/places", ADMIN)
 """List a volume's nodes."""
 VOLUME_RESTORE_TARGET = Route("GET", "/shoal/v1/volume/restore-target", ADMIN)
