@@ -2,25 +2,23 @@
 
 A heading is a comment after a blank line, up to its first semicolon. The groups `Internal` and
 `Not implemented` are left out. Each of Shoal's own routes needs a docstring; in
-`docker_routes`, a docstring marks a route that Docker lacks.
+`docker_routes`, a docstring marks a route that Docker lacks, and only those are listed.
 """
 
 import inspect
-from collections.abc import Iterable, Iterator
-from itertools import groupby
+from collections.abc import Iterator
 from types import ModuleType
 from typing import NamedTuple
 
 from scripts.reference.docstrings import assignments, described
-from scripts.reference.markdown import REFERENCE, filled, table
+from scripts.reference.markdown import REFERENCE, filled
 from shoal.model.api.routes import docker_routes
-from shoal.model.api.routes.route import ADMIN, DEPLOYER, VIEWER, Route
+from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.table import ROUTE_MODULES
 
 PAGE = REFERENCE / "api.md"
 _UNLISTED_GROUPS = ("Internal", "Not implemented")
 _ADDITIONS = "Additions to Docker's routes"
-_ROLES = (VIEWER, DEPLOYER, ADMIN)
 
 
 class _Declared(NamedTuple):
@@ -31,7 +29,6 @@ class _Declared(NamedTuple):
 
 def page_text() -> str:
     own: dict[str, list[_Declared]] = {}
-    of_docker: dict[str, list[Route]] = {}
     additions = []
     for module in ROUTE_MODULES:
         for heading, declared in _declarations(module):
@@ -39,18 +36,11 @@ def page_text() -> str:
                 own.setdefault(heading, []).append(declared)
             elif declared.summary:
                 additions.append(declared)
-            else:
-                of_docker.setdefault(heading, []).append(declared.route)
     sections = (
         f"### {heading}\n\n" + "\n".join(map(_item, routes))
         for heading, routes in {**own, _ADDITIONS: additions}.items()
     )
-    rows = (
-        (heading, *(_compact(r for r in routes if r.role is role) for role in _ROLES))
-        for heading, routes in of_docker.items()
-    )
-    header = ("Subject", *(role.capitalize() for role in _ROLES))
-    return filled(PAGE, {"shoal": "\n\n".join(sections), "docker": table(header, rows)})
+    return filled(PAGE, {"shoal": "\n\n".join(sections)})
 
 
 def _declarations(module: ModuleType) -> Iterator[tuple[str, _Declared]]:
@@ -74,17 +64,3 @@ def _item(declared: _Declared) -> str:
     fix = "add a docstring below it, or move it to an `# Internal` group"
     summary = described(declared.summary, f"the route {declared.name}", fix)
     return f"- `{declared.route}` ({declared.route.role}): {summary}"
-
-
-def _compact(routes: Iterable[Route]) -> str:
-    """List routes; `…/NAME` has the method and the parent path of the route before it."""
-    texts = []
-    for (_, parent), siblings in groupby(sorted(routes, key=_family), _family):
-        first, *others = siblings
-        texts.append(str(first))
-        texts += (f"…{r.pattern.removeprefix(parent)}" if parent else str(r) for r in others)
-    return ", ".join(f"`{text}`" for text in texts)
-
-
-def _family(route: Route) -> tuple[str, str]:
-    return route.method, route.pattern.rpartition("/")[0]

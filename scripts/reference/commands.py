@@ -21,6 +21,8 @@ _SHARED_BY = 3
 _REPEATED_WORDS = 12
 """A command refers to an earlier one instead of repeating this many words of its options."""
 _CLUSTER = "--cluster"
+_REPEATABLE = re.compile(r"(\S+) \[\1 \.\.\.\]")
+"""argparse's `NAME [NAME ...]`, which Docker's manual writes as `NAME...`."""
 _LITERAL = re.compile(r"(`[^`]*`)")
 
 Shared = Mapping[str, str]
@@ -95,6 +97,8 @@ def _section(parser: Parser, shared: Shared, earlier: Sequence[Parser]) -> Itera
     text = " ".join(map(_sentence, filter(None, (parser.description, epilog))))
     arguments = _arguments(parser)
     usage = _usage(parser, arguments)
+    if parser.commands and not arguments:
+        return  # The description of a group only sums up the sections that follow.
     yield f"{text} Arguments: `{usage}`" if usage else text
     own = _own_items(parser, shared)
     label, elsewhere = _described_elsewhere(parser, shared, earlier)
@@ -163,7 +167,8 @@ def _usage(parser: Parser, arguments: list[argparse.Action]) -> str:
     formatter = parser._get_formatter()
     shown = [action for action in arguments if action.required or not action.option_strings]
     formatter.add_usage(None, shown, [], prefix="")
-    return " ".join(formatter.format_help().removeprefix(parser.prog).split())
+    usage = " ".join(formatter.format_help().removeprefix(parser.prog).split())
+    return _REPEATABLE.sub(r"\1...", usage)
 
 
 def _name(parser: Parser, action: argparse.Action) -> str:

@@ -1,8 +1,8 @@
 """The routes of the Docker Engine API. `route.Route` explains the arguments.
 
 Routes that write services, secrets or configs need no `Check`: a deployer's changes are checked
-when they are written to the store. The headings group the routes in docs/reference/api.md;
-only a route that Docker lacks has a docstring.
+when they are written to the store. Only a route that Docker lacks has a docstring, which lists
+it in docs/reference/api.md.
 """
 
 from shoal.model.api.routes.route import ADMIN, DEPLOYER, VIEWER, Check, Route, Scope

@@ -11,10 +11,6 @@ API_VERSIONS = Route("GET", "/shoal/versions", VIEWER, scope=Scope.OPEN)
 """List API versions."""
 HOST_RELEASE = Route("GET", "/shoal/release", VIEWER, scope=Scope.OPEN)
 """Show this host's release."""
-HOST_PACKAGE_LIST = Route("GET", "/shoal/v1/packages", ADMIN)
-"""List this host's packages."""
-HOST_PACKAGE_DOWNLOAD = Route("GET", "/shoal/v1/packages/{kind}", ADMIN, stream=True)
-"""Download a package."""
 UPGRADE_STATUS = Route("GET", "/shoal/v1/upgrade", VIEWER, scope=Scope.OPEN)
 """Show the nodes' versions."""
 UPGRADE_FINISH = Route("POST", "/shoal/v1/upgrade/finish", ADMIN)
@@ -25,8 +21,6 @@ APP_LIST = Route("GET", "/shoal/v1/apps", VIEWER, stream=True, scope=Scope.HANDL
 """List apps."""
 APP_INSPECT = Route("GET", "/shoal/v1/apps/{app}", VIEWER, stream=True)
 """Inspect an app."""
-APP_OTHER_FOLDERS = Route("GET", "/shoal/v1/apps/{app}/other-folders", DEPLOYER)
-"""List the project folders that a new app's folder may have been renamed from."""
 APP_ROLLOUT = Route("GET", "/shoal/v1/apps/{app}/rollout", VIEWER)
 """Show the rollout."""
 APP_BINDS = Route("POST", "/shoal/v1/apps/{app}/binds", DEPLOYER, stream=True)
@@ -41,18 +35,10 @@ APP_UPDATE = Route("POST", "/shoal/v1/apps/{app}/update", DEPLOYER, stream=True)
 """Update the images."""
 APP_PLAN_UPDATE = Route("POST", "/shoal/v1/apps/{app}/update/plan", DEPLOYER, stream=True)
 """Plan an update."""
-APP_MARK_FAILED = Route("POST", "/shoal/v1/apps/{app}/versions/{number}/fail", DEPLOYER)
-"""Mark a version failed."""
-APP_NOTE_FAILED_DEPLOY = Route("POST", "/shoal/v1/apps/{app}/deploy/fail", DEPLOYER)
-"""Record a failed deploy."""
 APP_PLAN_REMOVAL = Route(
     "GET", "/shoal/v1/apps/{app}/removal", DEPLOYER, stream=True, feature="removal"
 )
 """Plan an app's removal."""
-APP_REMOVAL_WAIT = Route(
-    "GET", "/shoal/v1/apps/{app}/removal/wait", DEPLOYER, feature="removal"
-)
-"""Say what the removal of an app waits for."""
 APP_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}", DEPLOYER, feature="removal")
 """Remove the app."""
 APP_STOP = Route("POST", "/shoal/v1/apps/{app}/stop", DEPLOYER, feature="lifecycle")
@@ -75,16 +61,10 @@ APP_RUN_START = Route(
     "POST", "/shoal/v1/apps/{app}/runs/{id}/start", DEPLOYER, feature="lifecycle"
 )
 """Start a one-off task."""
-APP_COPY = Route(
-    "POST", "/shoal/v1/apps/{app}/copies", DEPLOYER, stream=True, feature="lifecycle"
-)
-"""Create a container for copying files to or from a service's volumes."""
 FILES_UPLOAD = Route(
     "POST", "/shoal/v1/files", DEPLOYER, audit="files upload", scope=Scope.HANDLER
 )
 """Upload project files."""
-FILES_LAYERS = Route("GET", "/shoal/v1/files", DEPLOYER, scope=Scope.HANDLER)
-"""List the layers of project files that the caller need not upload again."""
 SERVICE_PROBE = Route(
     "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
 )
@@ -281,10 +261,6 @@ REBOOT_SCHEDULE_SET = Route("POST", "/shoal/v1/reboots/schedule", ADMIN, feature
 """Schedule reboots."""
 REBOOT_SCHEDULE_REMOVE = Route("DELETE", "/shoal/v1/reboots/schedule", ADMIN, feature="hosts")
 """Remove the schedule."""
-MACHINE_REBOOT_CHECK = Route("GET", "/shoal/v1/machine/reboot", ADMIN)
-"""Check whether this host can reboot."""
-MACHINE_REBOOT = Route("POST", "/shoal/v1/machine/reboot", ADMIN, audit="machine reboot")
-"""Reboot this host."""
 INVENTORY = Route(
     "GET",
     "/shoal/v1/inventory/{kind}",
@@ -308,10 +284,6 @@ MESH_TOPOLOGY = Route("GET", "/shoal/v1/mesh/topology", ADMIN, feature="mesh")
 """Show the mesh's topology."""
 MESH_JOIN_PORT = Route("PUT", "/shoal/v1/mesh/join-port", ADMIN, feature="mesh")
 """Open or close the join port."""
-MESH_MEMBER_ADD = Route("POST", "/shoal/v1/mesh/members", ADMIN, feature="mesh")
-"""Admit a host."""
-MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN, feature="mesh")
-"""Remove a mesh member that is not a node."""
 MESH_HOST_STATUS = Route("GET", "/shoal/v1/mesh/host", VIEWER, stream=True)
 """Show this host's peers."""
 
@@ -653,6 +625,36 @@ DASHBOARD_DISABLE = Route("DELETE", "/shoal/v1/dashboard", ADMIN)
 """Disable the dashboard."""
 DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=True)
 """Tunnel to the dashboard."""
+
+# Internal; steps of other commands
+HOST_PACKAGE_LIST = Route("GET", "/shoal/v1/packages", ADMIN)
+"""List this host's packages."""
+HOST_PACKAGE_DOWNLOAD = Route("GET", "/shoal/v1/packages/{kind}", ADMIN, stream=True)
+"""Download a package."""
+APP_OTHER_FOLDERS = Route("GET", "/shoal/v1/apps/{app}/other-folders", DEPLOYER)
+"""List the project folders that a new app's folder may have been renamed from."""
+APP_MARK_FAILED = Route("POST", "/shoal/v1/apps/{app}/versions/{number}/fail", DEPLOYER)
+"""Mark a version failed."""
+APP_NOTE_FAILED_DEPLOY = Route("POST", "/shoal/v1/apps/{app}/deploy/fail", DEPLOYER)
+"""Record a failed deploy."""
+APP_REMOVAL_WAIT = Route(
+    "GET", "/shoal/v1/apps/{app}/removal/wait", DEPLOYER, feature="removal"
+)
+"""Say what the removal of an app waits for."""
+APP_COPY = Route(
+    "POST", "/shoal/v1/apps/{app}/copies", DEPLOYER, stream=True, feature="lifecycle"
+)
+"""Create a container for copying files to or from a service's volumes."""
+FILES_LAYERS = Route("GET", "/shoal/v1/files", DEPLOYER, scope=Scope.HANDLER)
+"""List the layers of project files that the caller need not upload again."""
+MACHINE_REBOOT_CHECK = Route("GET", "/shoal/v1/machine/reboot", ADMIN)
+"""Check whether this host can reboot."""
+MACHINE_REBOOT = Route("POST", "/shoal/v1/machine/reboot", ADMIN, audit="machine reboot")
+"""Reboot this host."""
+MESH_MEMBER_ADD = Route("POST", "/shoal/v1/mesh/members", ADMIN, feature="mesh")
+"""Admit a host."""
+MESH_MEMBER_REMOVE = Route("DELETE", "/shoal/v1/mesh/members/{address}", ADMIN, feature="mesh")
+"""Remove a mesh member that is not a node."""
 
 # Internal; from a manager to an agent, or between agents
 HOST_TRAFFIC = Route(
