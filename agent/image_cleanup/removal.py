@@ -18,6 +18,7 @@ from agent.images.other_hosts import LastCopies
 from agent.images.repository_check import find_in_repository
 from agent.images.store import ImageStore
 from shoal.model.errors import ClusterError, Conflict, NotFound, PermissionDenied, Unavailable
+from shoal.model.formats.image_reference import digest_in
 
 _log = structlog.get_logger(__name__)
 
@@ -28,7 +29,7 @@ Removed = tuple[tuple[str, str], ...]
 
 def names_for_services(image: Image) -> set[str]:
     """Return all digests and full tags by which a service can name the image."""
-    pushed = (name.partition("@")[2] for name in image.repo_digests)
+    pushed = (digest_in(name) for name in image.repo_digests)
     return {image.id, image.manifest_digest, *image.origins, *image.indexes, *pushed}
 
 

@@ -20,7 +20,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.errors import ClusterError
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference, without_digest
 
 _log = structlog.get_logger(__name__)
 
@@ -110,7 +110,7 @@ class ImageRepair:
         if not self._store.can_acquire(suspect.image_id):  # users have removed it instead
             return
         self._store.suspects.was_repaired(suspect.image_id)
-        name = suspect.name.partition("@")[0]
+        name = without_digest(suspect.name)
         self._notices[suspect.image_id] = (
             monotonic() + NOTICE_SECONDS,
             HostProblem(

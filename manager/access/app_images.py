@@ -28,7 +28,12 @@ from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, ErrorCode, NotFound, PermissionDenied, Unavailable
-from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.image_reference import (
+    Reference,
+    digest_in,
+    parse_reference,
+    without_digest,
+)
 from shoal.model.git.grants import scope_in
 from shoal.model.ids import NodeID
 
@@ -73,10 +78,10 @@ class ImageRights:
         With `only_here`, the name means this host's image, whatever other managers have.
         """
         names, digests = self._own()
-        if image in names or image.partition("@")[2] in digests:
+        if image in names or digest_in(image) in digests:
             return
         if is_image_id(image) or is_uploaded(image):
-            raise _refusal(image.partition("@")[0], "")
+            raise _refusal(without_digest(image), "")
         reference = parse_reference(image).tagged()
         if made := [
             copy
@@ -143,7 +148,7 @@ class ImageRights:
         names = {name for spec in specs for name in image_names(spec)}
         for record in filter(None, (self._view.keyed(AppImages, app) for app in apps)):
             names.update(record.made)
-        return names, {name.partition("@")[2] for name in names} - {""}
+        return names, {digest_in(name) for name in names} - {""}
 
     async def _copies(self, reference: Reference, *, only_here: bool) -> list[_Copy]:
         """Return the copies on ready managers, where images are built and kept."""

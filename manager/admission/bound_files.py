@@ -18,6 +18,7 @@ from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import mounts_in
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.ids import ConfigID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -43,7 +44,7 @@ class Source(NamedTuple):
 
 
 def image_source(reference: str) -> Source:
-    return Source(IMAGE, reference.partition("@")[2])
+    return Source(IMAGE, digest_in(reference))
 
 
 def sources_of(spec: ServiceSpec) -> set[Source]:

@@ -46,7 +46,7 @@ from shoal.model.built_steps import BuiltStep
 from shoal.model.defaults import image_content, image_of, is_periodic
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats.addresses import host_and_port
-from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, digest_in, parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume
@@ -190,7 +190,7 @@ class ImageHosts:
         entries = (entry for journal in journals for entry in journal.entries)
         specs += [entry.spec for entry in entries if entry.spec]
         names = {name for spec in specs for name in image_names(spec)}
-        named = {name.partition("@")[2] or _full_tag(name) for name in names}
+        named = {digest_in(name) or _full_tag(name) for name in names}
         named.update(*(backup.unsaved for backup in self._view.all_keyed(ImageBackup)))
         id_prefixes = tuple(
             f"sha256:{found[1]}" for name in names if (found := _IMAGE_ID.fullmatch(name))
@@ -449,4 +449,4 @@ def _full_tag(name: str) -> str:
 
 def _digests(specs: Iterable[ServiceSpec]) -> dict[str, str]:
     names = (name for spec in specs for name in image_names(spec))
-    return {name.partition("@")[2]: name for name in names if "@" in name}
+    return {digest_in(name): name for name in names if "@" in name}

@@ -20,7 +20,7 @@ from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.tar.headers import END_OF_ARCHIVE, padding
 from shoal.model.api.routes.docker_routes import IMAGE_LOAD
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import digest_in, parse_reference
 from shoal.model.objects import Node
 
 _UNPACK_SECONDS = 7200.0
@@ -66,7 +66,7 @@ class ImageTransfer:
         trusted = [copy for copy in copies if copy.node in managers] or copies
         if not all(copy.made_here for copy in trusted):
             return False
-        _, manifest = await self._manifest(copies, _digest_of(name))
+        _, manifest = await self._manifest(copies, digest_in(name))
         return manifest.config is not None  # only registries provide an index
 
     async def archive(self, names: Sequence[str]) -> AsyncGenerator[bytes]:
@@ -74,7 +74,7 @@ class ImageTransfer:
         entries, sent = [], set[str]()
         for name in names:
             copies = await self._copies(name)
-            digest = _digest_of(name)
+            digest = digest_in(name)
             content, manifest = await self._manifest(copies, digest)
             entries.append(
                 {"mediaType": manifest.media_type, "digest": digest, "size": len(content)}
@@ -120,7 +120,7 @@ class ImageTransfer:
 
     async def _copies(self, name: str) -> list[Copy]:
         """Return an image's copies, those of managers first."""
-        asked = [*self._hosts.managers(), *self._hosts.workers_with(_digest_of(name))]
+        asked = [*self._hosts.managers(), *self._hosts.workers_with(digest_in(name))]
         return await self._hosts.ask(asked, parse_reference(name))
 
     async def _manifest(self, copies: Sequence[Copy], digest: str) -> tuple[bytes, _Manifest]:
@@ -187,10 +187,6 @@ async def _in_time(node: str) -> AsyncIterator[None]:
         raise Unavailable(
             f"{node} has sent nothing for {_SILENCE_SECONDS:.0f} seconds"
         ) from error
-
-
-def _digest_of(name: str) -> str:
-    return name.partition("@")[2]
 
 
 def _path_of(digest: str) -> str:

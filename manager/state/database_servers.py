@@ -7,6 +7,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.formats.paths import is_within
 from shoal.model.programs.catalogue import program_named
 from shoal.model.programs.image_launch import ImageLaunch
@@ -163,7 +164,7 @@ def _variables(entries: Iterable[str]) -> dict[str, str]:
 
 
 def _name_and_tag(image: str) -> tuple[str, str]:
-    name, _, tag = image.partition("@")[0].rpartition("/")[2].partition(":")
+    name, _, tag = without_digest(image).rpartition("/")[2].partition(":")
     return name, tag
 
 

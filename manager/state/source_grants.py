@@ -9,6 +9,7 @@ from manager.state.view import View
 from shoal.model.access.audit import Caller, role_text
 from shoal.model.access.records import AppImages
 from shoal.model.apps.versions import app_of
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.git.grant_needs import without_granted
 from shoal.model.git.grants import GitGrants, Grant, GrantKind
 from shoal.model.git.sources import TOKEN_PREFIX, GitSource
@@ -85,4 +86,4 @@ def reserved_volumes(view: View, app: str, mounted: Collection[str]) -> list[str
 def made_digests(view: View, record: GitGrants | None) -> set[str]:
     """Return the digests of the images that jobs with these grants have built or uploaded."""
     images = view.keyed(AppImages, record.scope) if record else None
-    return {name.partition("@")[2] for name in images.made} if images else set()
+    return {digest_in(name) for name in images.made} if images else set()

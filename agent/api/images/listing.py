@@ -16,6 +16,7 @@ from agent.images.project_files import holds_project_files
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.timestamps import parse_datetime
 from shoal.common.engine_http.versions import Version
+from shoal.model.formats.image_reference import without_digest
 
 FILTERS = frozenset({"before", "dangling", "label", "reference", "since", "until"})
 
@@ -114,7 +115,7 @@ def _with_matching_names(image: Image, patterns: Sequence[str]) -> Image:
         repo_digests=tuple(
             digest
             for digest in image.repo_digests
-            if _matches_any(digest, digest.partition("@")[0], patterns)
+            if _matches_any(digest, without_digest(digest), patterns)
         ),
     )
 

@@ -12,7 +12,12 @@ import msgspec
 from agent.images.image import USER, Origin
 from agent.images.manifest import check_sha256
 from shoal.model.errors import Internal, InvalidArgument, NotFound
-from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.image_reference import (
+    Reference,
+    digest_in,
+    parse_reference,
+    without_digest,
+)
 from shoal.model.stored_causes import Why
 
 FORMAT = 1
@@ -258,8 +263,8 @@ def with_inferred_origins(record: ImageRecord) -> ImageRecord:
     # COMPAT(stored 0.1): The records of 0.1 have no origins.
     if record.origins:
         return record
-    repositories = {name.partition("@")[0] for name in record.digests}
-    published = {name.partition("@")[2] for name in record.digests}
+    repositories = {without_digest(name) for name in record.digests}
+    published = {digest_in(name) for name in record.digests}
     if published.intersection(record.indexes) and not record.earlier_manifests:
         published.add(record.manifest)
     published.update(tag for tag in record.tags if tag.rpartition(":")[0] in repositories)

@@ -13,6 +13,7 @@ from agent.images.on_disk.catalog import (
     owner_after,
     with_origin,
 )
+from shoal.model.formats.image_reference import digest_in
 
 
 class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -163,7 +164,7 @@ def with_registry_names(
     record: ImageRecord, tags: Sequence[str], digests: Sequence[str], now: str
 ) -> ImageRecord:
     """Return the record with the names under which the image was pulled or pushed."""
-    manifests = [name.partition("@")[2] for name in digests]
+    manifests = [digest_in(name) for name in digests]
     return msgspec.structs.replace(
         with_origin(record, Origin.REGISTRY, tags, manifests),
         digests=tuple(sorted({*record.digests, *digests})),

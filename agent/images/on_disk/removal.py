@@ -11,7 +11,7 @@ import msgspec
 
 from agent.images.on_disk.catalog import ImageRecord
 from shoal.model.errors import Conflict
-from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference, without_digest
 
 
 class ImageUser(msgspec.Struct, frozen=True, kw_only=True):
@@ -86,7 +86,7 @@ def _by_name(
     untagged = [full]
     tags = [tag for tag in record.tags if tag != full]
     if named.digest is None and named.name not in {parse_reference(tag).name for tag in tags}:
-        untagged += [entry for entry in record.digests if entry.partition("@")[0] == named.name]
+        untagged += [entry for entry in record.digests if without_digest(entry) == named.name]
     remaining = [*tags, *(entry for entry in record.digests if entry not in untagged)]
     running = any(user.running for user in users)
     in_use = bool(users) and (running or not force)

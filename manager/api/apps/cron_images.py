@@ -13,6 +13,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.objects import Service
 
 _QUIET_SECONDS = 1.0
@@ -34,7 +35,7 @@ async def pull_cron_images(
 
 async def _pull(backend: Backend, job: Service, send: _Send, seconds: float) -> None:
     operations, name = backend.operations, short_name(job.spec)
-    image, is_shown = image_of(job.spec).partition("@")[0], False
+    image, is_shown = without_digest(image_of(job.spec)), False
 
     async def show(state: str, *, done: bool = False) -> None:
         detail = f"for the runs of {name}"

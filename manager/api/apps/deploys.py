@@ -29,7 +29,7 @@ from shoal.model.api.apps.deploys import (
 from shoal.model.api.routes import shoal_routes
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference, without_digest
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.validate.ingress import check_ingress
 
@@ -110,7 +110,7 @@ class DeployHandlers:
         """Let a deployer give another app's images only the names that a build may set."""
         if intent.taken and caller_is_limited():
             specs = (intent.app.services[name].spec for name in intent.built)
-            tags = (image_of(spec).partition("@")[0] for spec in specs)
+            tags = (without_digest(image_of(spec)) for spec in specs)
             names = tuple(parse_reference(tag).full for tag in tags)
             await self._backend.checks.admit_names(NameChanges(given=names))
 

@@ -18,6 +18,7 @@ from manager.volumes.replication.status import volume_statuses
 from shoal.model.api.hosts import NODE_DOWN, OUTDATED, REPLICATED, InventoryItem
 from shoal.model.apps.service_images import image_names
 from shoal.model.defaults import ingress_ports, secret_and_config_ids
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.ids import NodeID
 from shoal.model.objects import Config, Node, Secret
 from shoal.model.spec.network import PREDEFINED_IDS
@@ -100,9 +101,7 @@ def _images(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem
             else None,
         )
         names = (*tags, *(tag.removesuffix(":latest") for tag in tags))
-        yield users.of(
-            item, by_node, identity, *names, *(ref.partition("@")[2] for ref in pinned)
-        )
+        yield users.of(item, by_node, identity, *names, *map(digest_in, pinned))
 
 
 def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryItem]:

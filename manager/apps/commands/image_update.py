@@ -27,6 +27,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.changes import Group
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, temporary_code
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.formats.wording import first_names
 from shoal.model.spec.service import ServiceSpec
 
@@ -129,9 +130,7 @@ class _MovedTags:
             view, me, self._ask_agent, DeployRequest(document={}), lambda _: login
         )
         found = await pinner.pinned(replace(app, services=moved), is_update=True)
-        digests = {
-            image_of(service.spec).partition("@")[2] for service in found.services.values()
-        }
+        digests = {digest_in(image_of(service.spec)) for service in found.services.values()}
         if len(digests | {tag.digest for tag in present.values()}) > 1:
             raise Conflict("the tag has just moved again; try again")
         self.pinned |= {name: service.spec for name, service in found.services.items()}

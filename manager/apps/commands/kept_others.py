@@ -15,6 +15,7 @@ from shoal.model.apps.files.project_binds import is_uploaded
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import review_scope
 from shoal.model.git.sources import TOKEN_PREFIX
@@ -49,7 +50,7 @@ def _own_images(view: View, sealer: Sealer, app: str) -> set[str]:
     specs = (
         s for version in read_history(view, app).versions for s in version.services.values()
     )
-    uploaded = {image.partition("@")[0] for image in map(image_of, specs) if is_uploaded(image)}
+    uploaded = {without_digest(image) for image in map(image_of, specs) if is_uploaded(image)}
     return (built | uploaded) - {""}
 
 

@@ -20,7 +20,7 @@ from shoal.model.autoscaling.manual import scaled_by_hand
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference, without_digest
 from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.formats.units import parse_size
@@ -178,7 +178,7 @@ def _with_image(spec: ServiceSpec, wanted: ServiceChange) -> ServiceSpec:
         return spec
     image = parse_reference(wanted.image.strip()).tagged().familiar
     if IMAGE_LABEL in spec.labels:
-        spec = replace(spec, labels={**spec.labels, IMAGE_LABEL: image.partition("@")[0]})
+        spec = replace(spec, labels={**spec.labels, IMAGE_LABEL: without_digest(image)})
     return with_container(without_platforms(spec), image=image)
 
 

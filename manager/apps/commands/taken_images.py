@@ -30,7 +30,7 @@ from shoal.model.apps.version_ledger import SUCCEEDED, Attempt
 from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import digest_in, parse_reference
 from shoal.model.formats.wording import first_names
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
@@ -49,7 +49,7 @@ def build_notes(
     operations: ClusterOperations, app: AppSpec, request: DeployRequest
 ) -> dict[str, BuildNote]:
     """Return what the request says about its builds. `app` has its images pinned."""
-    digests = {short_name(s.spec): _digest_of(s.spec) for s in app.services.values()}
+    digests = {short_name(s.spec): digest_in(image_of(s.spec)) for s in app.services.values()}
 
     def keyed(name: str, digest: str) -> str:
         return operations.sealer.digest(msgspec.json.encode((name, digest)), "build input")
@@ -96,7 +96,7 @@ def taken_images(
     ]
     keys = [*pulled, *sorted(built)]
     _check_worked(view, version, [tested[key] for key in keys])
-    digests = {image_of(own[key]): _digest_of(tested[key]) for key in keys}
+    digests = {image_of(own[key]): digest_in(image_of(tested[key])) for key in keys}
     of_deployers = {image_of(own[key]) for key in built if builds[key].by_deployer}
     untrusted = frozenset(spec.name for spec in own.values() if image_of(spec) in of_deployers)
     return TakenImages(source=source, digests=digests, builds=builds, untrusted=untrusted)
@@ -122,7 +122,7 @@ def with_taken_notices(view: View, app: AppSpec, taken: TakenImages) -> AppSpec:
     if refusals := [
         f"service {short_name(spec)}: no node can run the image of {source.description}: {why}"
         for spec in specs
-        if _digest_of(spec) in taken.digests.values()
+        if digest_in(image_of(spec)) in taken.digests.values()
         if (why := platform_refusal(view, spec))
     ]:
         raise InvalidArgument.listing(refusals)
@@ -138,7 +138,7 @@ def _lines(specs: list[ServiceSpec], taken: TakenImages) -> Iterator[str]:
         tested = taken.digests.get(tag_of(image))
         if tested is None:
             yield f"service {key} gets {image} as in any deploy, not from {taken.source.app}"
-        elif tested == _digest_of(spec):
+        elif tested == digest_in(image_of(spec)):
             yield f"service {key} gets {image}"
         else:
             yield (
@@ -271,7 +271,3 @@ def _taken_build(
 
 def _has_tag(tested: ServiceSpec | None, own: ServiceSpec) -> bool:
     return tested is not None and image_of(tested).startswith(f"{image_of(own)}@")
-
-
-def _digest_of(spec: ServiceSpec) -> str:
-    return image_of(spec).partition("@")[2]

@@ -12,6 +12,7 @@ from shoal.model.apps.updates import RemovedImages
 from shoal.model.apps.versions import VersionState
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 
 KEPT_APPS = 100
 
@@ -37,8 +38,8 @@ def remembering_images(
     earlier = removed_images(view, app)
     if not earlier and not app_has_data(view, app):
         return delete(view, RemovedImages, app)
-    tags = {image.partition("@")[0] for image in running}
-    running.update(image for image in earlier if image.partition("@")[0] not in tags)
+    tags = {without_digest(image) for image in running}
+    running.update(image for image in earlier if without_digest(image) not in tags)
     others = [r for r in view.all_keyed(RemovedImages) if r.id != RemovedImages.id_for(app)]
     others.sort(key=lambda record: record.updated_at, reverse=True)
     images = tuple(sorted(running))

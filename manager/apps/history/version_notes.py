@@ -12,6 +12,7 @@ from shoal.model.apps.records import BuildNote, Commit, ImageSource, VersionNote
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, UPDATES, AppVersion, short_name
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.objects import EPOCH
 
 _KEPT_COMMITS = 10
@@ -81,7 +82,7 @@ def noting_builds(
 def builds_of(view: View, version: AppVersion) -> dict[str, BuildNote]:
     """Return the newest note of each of a version's built images, by the services' keys."""
     digests = {
-        short_name(spec): image_of(spec).partition("@")[2] for spec in version.services.values()
+        short_name(spec): digest_in(image_of(spec)) for spec in version.services.values()
     }
     versions = sorted(view.all_keyed(AppVersion, version.app), key=lambda other: other.number)
     return {

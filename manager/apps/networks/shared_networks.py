@@ -1,6 +1,5 @@
 """Finds what a change means for the apps that share a network. Pure."""
 
-import re
 from collections.abc import Iterator, Sequence
 
 from manager.cluster_objects.lookup import visible_networks
@@ -9,14 +8,14 @@ from manager.state.view import View
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.defaults import image_of
+from shoal.model.defaults import image_of, image_registry
+from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network
 from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
-_TAG_AND_DIGEST = re.compile(r"(:[^/@]*)?(@.*)?$")
 
 
 def joining_risks(
@@ -63,7 +62,8 @@ def _is_copy(
 
 
 def _name_and_image(spec: ServiceSpec) -> tuple[str, str]:
-    return short_name(spec), _TAG_AND_DIGEST.sub("", image_of(spec))
+    image = image_of(spec)
+    return short_name(spec), parse_reference(image).name if image_registry(spec) else image
 
 
 def lost_peer_warnings(view: View, app: str) -> Iterator[str]:

@@ -25,6 +25,7 @@ from shoal.model.changes import Update
 from shoal.model.cluster_backups import SCHEDULED
 from shoal.model.defaults import image_content, image_of
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.volumes.data_mounts import data_mounts
 
 
@@ -81,7 +82,7 @@ def _check_restored_images(target: Target) -> None:
         own = target.intent.app.services[name].spec
         other = target.app.services[name].spec
         if image_content(own) != image_content(other):
-            old, new = (image_of(spec).partition("@")[0] for spec in (own, other))
+            old, new = (without_digest(image_of(spec)) for spec in (own, other))
             raise FailedPrecondition(
                 f"a rollback keeps the stored variables, so service {short_name(own)} would run"
                 f" {new} in place of {old} on the restored data. Run `shoal app stop"

@@ -22,7 +22,7 @@ from shoal.model.apps.versions import app_of, short_name
 from shoal.model.compose.compose_settings import own_labels
 from shoal.model.container import Mount, VolumeOptions
 from shoal.model.defaults import endpoint_of, image_of, is_job, job_schedule
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference, without_digest
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE, REBALANCE, SHARE_VOLUMES
 from shoal.model.spec.service import ServiceSpec
@@ -76,7 +76,7 @@ def _comparable(
 
     def plain(spec: ServiceSpec) -> ServiceSpec:
         template, container = spec.task_template, container_of(spec)
-        image = container.image if has_digests else container.image.partition("@")[0]
+        image = container.image if has_digests else without_digest(container.image)
         container = replace(
             container,
             image=parse_reference(image).tagged().familiar,

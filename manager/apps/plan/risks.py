@@ -30,6 +30,7 @@ from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.risks import RiskKind, RiskyChange, content_risk, service_risk
 from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, is_job, mounts_in
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
@@ -114,7 +115,7 @@ def _for_correction(view: View, target: Target, risk: RiskyChange) -> RiskyChang
         return risk
     built = f"{service_key(built_image_name(app, risk.service))}:latest"
     is_built = any(
-        service_key(image_of(service.spec).partition("@")[0]) == built
+        service_key(without_digest(image_of(service.spec))) == built
         for service in view.services_of_app(app)
     )
     return replace(risk, only_tells=is_built and running_rollout(view, app) is None)

@@ -15,6 +15,7 @@ from shoal.model.apps.change_order import StepOrder
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import image_content, image_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
@@ -112,7 +113,7 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _repository(spec: ServiceSpec) -> tuple[str, str]:
-    folder, _, name = image_of(spec).partition("@")[0].rpartition("/")
+    folder, _, name = without_digest(image_of(spec)).rpartition("/")
     return folder, name.partition(":")[0]
 
 

@@ -40,7 +40,7 @@ from shoal.model.errors import (
     is_temporary,
     temporary_code,
 )
-from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.image_reference import Reference, parse_reference, without_digest
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
 from shoal.model.ids import NodeID
@@ -314,7 +314,7 @@ class ImagePinner:
         """Return the service's current pinned image, if its name is `reference`."""
         present = self._view.service_named(spec.name)
         image = image_of(present.spec) if present is not None else ""
-        if present is None or reference.familiar not in (image, image.partition("@")[0]):
+        if present is None or reference.familiar not in (image, without_digest(image)):
             return None
         return _Pin(image, (present.spec.task_template.placement or Placement()).platforms)
 

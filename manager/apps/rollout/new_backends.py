@@ -14,6 +14,7 @@ from manager.state.view import View
 from shoal.model.apps.listening_ports import Listening, ListeningPorts
 from shoal.model.changes import Change
 from shoal.model.defaults import endpoint_of, image_of, is_job, protocol_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
 from shoal.model.sidecars import network_owner
 from shoal.model.spec.service import ServiceSpec
@@ -65,6 +66,4 @@ def _succeeds(new: ServiceSpec, old: ServiceSpec) -> bool:
         return True
     before, after = container_of(old), container_of(new)
     is_same_command = (before.command, before.args) == (after.command, after.args)
-    return (
-        is_same_command and image_of(old).partition("@")[0] == image_of(new).partition("@")[0]
-    )
+    return is_same_command and without_digest(image_of(old)) == without_digest(image_of(new))

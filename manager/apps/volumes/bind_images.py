@@ -22,6 +22,7 @@ from shoal.model.apps.files.project_binds import (
 )
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.ids import NodeID
 from shoal.model.spec.service import ServiceSpec
 
@@ -57,7 +58,7 @@ class ReusableImages:
         images = list(filter(is_uploaded, dict.fromkeys((*preferred, *self._in_specs(volume)))))
         held = held_grants(self._view, current_caller())
         own = made_digests(self._view, held)
-        trusted = [i for i in images if i in self._trusted or i.partition("@")[2] in own]
+        trusted = [i for i in images if i in self._trusted or digest_in(i) in own]
         may_be_privileged = held is not None or not caller_is_limited()
         if trusted != images and may_be_privileged and await self.is_privileged(users):
             images = trusted

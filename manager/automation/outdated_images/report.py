@@ -16,6 +16,7 @@ from shoal.model.apps.image_checks import (
 )
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 
 _NOT_CHECKED = "not checked yet"
 _REJECTED = "the new digest failed or was rolled back before"
@@ -71,7 +72,7 @@ def _further_tags(view: View, app: str, checks: AppImageChecks, service: str) ->
 def _still_true(check: ImageCheck | None, image: str) -> ImageCheck | None:
     """Return what a check says about the image that its service has now."""
     tag, _, digest = image.partition("@")
-    if check is None or check.image.partition("@")[0] != tag:
+    if check is None or without_digest(check.image) != tag:
         return None
     if check.image == image or check.is_skipped:
         return check

@@ -35,7 +35,7 @@ from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import ClusterError, NotFound, Unavailable
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import digest_in, parse_reference
 from shoal.model.git.reviews import ReviewApp, ReviewServices, is_own_domain
 from shoal.model.git.sources import GitBranch, GitLog, GitRiskIDs
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
@@ -168,12 +168,12 @@ def _made_images(view: View, app: str) -> tuple[str, ...]:
 def _own_digests(view: View, app: str) -> list[str]:
     """Return the images that the app has built or uploaded, and that no service can need."""
     used = {
-        name.partition("@")[2]
+        digest_in(name)
         for spec in kept_specs(view)
         for name in image_names(spec)
         if app_of(spec.labels) != app
     }
-    return sorted({name.partition("@")[2] for name in _made_images(view, app)} - used)
+    return sorted({digest_in(name) for name in _made_images(view, app)} - used)
 
 
 def _records(view: View, review: ReviewApp) -> Iterator[KeyedObject]:

@@ -13,6 +13,7 @@ from shoal.model.apps.service_images import image_names
 from shoal.model.apps.versions import app_of
 from shoal.model.backups.volume_backups import VolumeBackupRecord
 from shoal.model.cluster_backups import ConstraintWaivers
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import TaskState
@@ -91,7 +92,7 @@ def notes(
 def _about_images(view: View, states: States) -> dict[str, Iterable[str]]:
     """Name the apps with images that no registry has, unless a node is running them."""
     running = {
-        name.partition("@")[2]
+        digest_in(name)
         for task in view.tasks()
         if task.node_id in states and task.status.state is TaskState.RUNNING
         for name in image_names(task.service_spec)

@@ -44,6 +44,7 @@ from shoal.common.backup.restic import Snapshot
 from shoal.model.backups.app_definitions import DefinitionBackup
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.volumes.copy_progress import CopyKind
 
 _log = structlog.get_logger(__name__)
@@ -154,7 +155,7 @@ class DefinitionBackups:
                 own[image.digest] = on_nodes[image.digest] = image.name
             elif is_made_here is None and (image.is_from_deploy or image.digest in known):
                 own[image.digest] = image.name
-                lost += [] if image.digest in known else [image.name.partition("@")[0]]
+                lost += [] if image.digest in known else [without_digest(image.name)]
         if on_nodes and newest_with(of_app(images, app), on_nodes) is None:
             async with aclosing(self._tools.nodes.archive(list(on_nodes.values()))) as archive:
                 await repository.add(app, on_nodes.values(), archive)

@@ -9,6 +9,7 @@ from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.service_images import image_names
 from shoal.model.changes import Delete, Group
 from shoal.model.defaults import Mode, mode_of
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.states import TaskState
 
 
@@ -18,7 +19,7 @@ def second_tries(view: View, fetched_at: Mapping[str, datetime]) -> Iterator[Gro
     They never ran, so nothing runs twice. The orchestrator then fills their slots.
     """
     for service in view.services():
-        digests = (name.partition("@")[2] for name in image_names(service.spec))
+        digests = (digest_in(name) for name in image_names(service.spec))
         since = max((fetched_at[d] for d in digests if d in fetched_at), default=None)
         is_job = mode_of(service.spec) not in (Mode.REPLICATED, Mode.GLOBAL)
         if since is None or is_job or is_one_off(service.spec.labels):

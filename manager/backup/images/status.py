@@ -18,7 +18,7 @@ from shoal.model.backups.image_backups import ImageBackup
 from shoal.model.backups.image_verification import ImageVerification
 from shoal.model.cluster_backups import SCHEDULED, BackupSchedule, ImageBackupStatus
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import digest_in, parse_reference
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 
@@ -86,7 +86,7 @@ def images_of(spec: ServiceSpec) -> Iterator[NeededImage]:
         is_built = bool(app) and repository == built_image_name(app, short_name(spec))
         yield NeededImage(
             name=name,
-            digest=name.partition("@")[2],
+            digest=digest_in(name),
             app=app,
             owner=app or spec.name,
             is_from_deploy=is_built or is_uploaded(name),

@@ -58,6 +58,7 @@ from shoal.model.changes import Change, Update
 from shoal.model.cluster_backups import MANUAL, SCHEDULED
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.volumes.copy_progress import CopyKind
 from shoal.model.volumes.snapshot_content import (
     BEFORE_RESTORE,
@@ -359,4 +360,4 @@ class BackupJob:
         group = member_group(view, self._volume)
         if group is None or (service := view.service_named(group.services[0])) is None:
             return {}
-        return {MEMBER_OF: group.name, MEMBER_IMAGE: image_of(service.spec).partition("@")[0]}
+        return {MEMBER_OF: group.name, MEMBER_IMAGE: without_digest(image_of(service.spec))}

@@ -15,6 +15,7 @@ from shoal.model.access.records import WithheldFiles
 from shoal.model.apps.spec_journal import Outcome, Writer
 from shoal.model.apps.versions import app_of
 from shoal.model.assignment import Assignments
+from shoal.model.formats.image_reference import digest_in
 from shoal.model.objects import Service, Task
 from shoal.model.services.assets import ASSETS_LABEL, OFF, Assets, assets_at, assets_folder
 from shoal.model.spec.service import ServiceSpec
@@ -81,7 +82,7 @@ def _served_specs(view: View, service: Service) -> Iterator[ServiceSpec]:
 def _is_withheld(view: View, spec: ServiceSpec, assets: Assets) -> bool:
     """The record outlasts what made a service privileged, such as its sidecar."""
     record = view.keyed(WithheldFiles, app_of(spec.labels))
-    digest = assets.image.partition("@")[2]
+    digest = digest_in(assets.image)
     return record is not None and any(name == digest for _, name in record.sources)
 
 

@@ -14,7 +14,7 @@ from manager.orchestration.tasks.readiness import trouble_of
 from shoal.model.api.problems import ProblemKind
 from shoal.model.apps.service_images import image_names
 from shoal.model.defaults import image_registry
-from shoal.model.formats.image_reference import parse_reference
+from shoal.model.formats.image_reference import parse_reference, without_digest
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.objects import Task
 from shoal.model.services.resources import reservations_of
@@ -156,7 +156,7 @@ def _image(task: Task, stored: StoredCause) -> Cause:
         image_registry(task.service_spec) if image == own else parse_reference(image).domain
     )
     detail = stored.detail if stored.detail and stored.subject == image else task.status.err
-    name = image.partition("@")[0]
+    name = without_digest(image)
     if detail.startswith("unauthorized"):
         reason = sentences(
             f"The image {name} cannot be pulled: {detail.partition(';')[0]}",

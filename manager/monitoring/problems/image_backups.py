@@ -11,6 +11,7 @@ from manager.state.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.backups.image_backups import ImageRestoreFailure
 from shoal.model.cluster_backups import SCHEDULED
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.objects import Task
 
 
@@ -22,7 +23,7 @@ def is_returning(view: View, task: Task, cause: Cause) -> bool:
     return any(
         image.digest in stored and (failure is None or image.owner not in failure.apps)
         for image in images_of(task.service_spec)
-        if image.name.partition("@")[0] == cause.subject
+        if without_digest(image.name) == cause.subject
     )
 
 

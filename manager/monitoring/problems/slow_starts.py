@@ -8,6 +8,7 @@ from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.wording import sentences
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_of, image_registry
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
 
@@ -57,7 +58,7 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
         return Cause(kind, "a task waits for its turn", sentences(reason))
     report = f"Its last report is: {status.err or status.message or status.state.api_name}"
     if status.state is TaskState.PREPARING:
-        image = image_of(task.service_spec).partition("@")[0]
+        image = without_digest(image_of(task.service_spec))
         reason = sentences(
             "Its node has not pulled and unpacked the image yet",
             f"It may be large, or registry {image_registry(task.service_spec)} may not respond",

@@ -20,6 +20,7 @@ from shoal.model.apps.updates import RolledBackImages
 from shoal.model.apps.versions import EDIT, AppVersion, VersionState
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.ids import IdSource
 from shoal.model.objects import Service
 
@@ -28,7 +29,7 @@ KEPT_PER_TAG = 10
 
 def tag_of(image: str) -> str:
     """Return an image's name without its digest."""
-    return image.partition("@")[0]
+    return without_digest(image)
 
 
 def rolled_back_images(view: View, app: str) -> dict[str, int]:

@@ -110,6 +110,19 @@ def parse_reference(text: str) -> Reference:
     return found
 
 
+def digest_in(image: str) -> str:
+    """Return the digest to which an image's name is pinned, or "". The name is not checked.
+
+    >>> digest_in("web:1@sha256:0a"), without_digest("web:1@sha256:0a")
+    ('sha256:0a', 'web:1')
+    """
+    return image.partition("@")[2]
+
+
+def without_digest(image: str) -> str:
+    return image.partition("@")[0]
+
+
 def with_tag(name: str, tag: str) -> str:
     """Replace a name's tag with the tag or digest that a client sent separately.
 

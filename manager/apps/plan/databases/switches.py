@@ -12,6 +12,7 @@ from manager.state.view import View
 from shoal.model.apps.data_upgrades import DataSwitch, DataUpgrades, KeptCopy, MajorFiles
 from shoal.model.changes import Change
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -59,4 +60,4 @@ def requesting(
 
 
 def _tag(spec: ServiceSpec) -> str:
-    return image_of(spec).partition("@")[0]
+    return without_digest(image_of(spec))
