@@ -4,7 +4,7 @@ Implements `agent.cluster.tasks.worker.ClusterNetwork` with
 `agent.network.host_network.HostNetwork`.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import cast
 
 from msgspec.structs import replace
@@ -19,30 +19,21 @@ class HostClusterNetwork:
     """The cluster's network on this host; other hosts' packets arrive at `underlay`.
 
     `underlay_mtu` is given for the WireGuard mesh, whose device may be missing for a while.
-    `is_booting` returns whether no manager has answered since the host's boot.
     """
 
     def __init__(
-        self,
-        host_network: HostNetwork,
-        underlay: str,
-        node: NodeID,
-        underlay_mtu: int,
-        is_booting: Callable[[], bool],
+        self, host_network: HostNetwork, underlay: str, node: NodeID, underlay_mtu: int
     ) -> None:
         self._underlay_mtu = underlay_mtu
         self._host_network = host_network
         self._underlay = underlay
         self._node = node
-        self._is_booting = is_booting
 
-    async def set_mesh(self, mesh: MeshPart) -> None:
+    async def set_mesh(self, mesh: MeshPart, *, is_booting: bool = False) -> None:
         """Join the mesh as assigned; leave it if the subnet is empty."""
-        await self._set_gateway_network(mesh_of(mesh, self._underlay, self._underlay_mtu))
-
-    async def _set_gateway_network(self, network: desired_state.GatewayNetwork | None) -> None:
+        network = mesh_of(mesh, self._underlay, self._underlay_mtu)
         if network is not None:
-            network = replace(network, is_booting=self._is_booting())
+            network = replace(network, is_booting=is_booting)
         await self._host_network.set_gateway_network(network)
 
     async def set_networks(self, assignments: Assignments) -> None:
@@ -56,9 +47,6 @@ class HostClusterNetwork:
                 services=assignments.services,
             )
         )
-        gateway = self._host_network.gateway_network
-        if gateway is not None and gateway.is_booting and not self._is_booting():
-            await self._set_gateway_network(gateway)
 
     async def set_ingress(self, ingress: IngressSet) -> None:
         """Publish exactly these ports; conflicts are reported to the managers."""

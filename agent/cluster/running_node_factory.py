@@ -141,7 +141,7 @@ class RunningNodeFactory:
         gate = BootGate(is_closed=not is_admitted_in_this_boot(host))
         driven = WorkerLinks(
             payloads=in_memory_secrets,
-            network=self._cluster_network(host, current.get().node_id, gate),
+            network=self._cluster_network(host, current.get().node_id),
             proxies=proxies,
             assign_volumes=partial(task_volumes.assign, self._engine),
             assign_replication=self.replication.assign,
@@ -243,9 +243,7 @@ class RunningNodeFactory:
             histories=self.replication.histories(),
         )
 
-    def _cluster_network(
-        self, host: HostConfig, node: NodeID, gate: BootGate
-    ) -> HostClusterNetwork:
+    def _cluster_network(self, host: HostConfig, node: NodeID) -> HostClusterNetwork:
         mtu = MESH_MTU if mesh_address(host) else 0
         underlay = host.direct(host.data_path)
-        return HostClusterNetwork(self._network, underlay, node, mtu, lambda: gate.is_closed)
+        return HostClusterNetwork(self._network, underlay, node, mtu)

@@ -94,7 +94,7 @@ class _HostNetwork:
         self.ingress = IngressSet()
         self.networks = NOTHING
 
-    async def set_mesh(self, mesh: MeshPart) -> None:
+    async def set_mesh(self, mesh: MeshPart, *, is_booting: bool = False) -> None:
         self.subnet = mesh.subnet
         if mesh.subnet:
             self._containers.subnet = mesh.subnet

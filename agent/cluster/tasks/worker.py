@@ -76,8 +76,11 @@ class Controllers(Protocol):
 class ClusterNetwork(Protocol):
     """The cluster's network on this host. Raises only `shoal.model.errors`."""
 
-    async def set_mesh(self, mesh: MeshPart) -> None:
-        """Join the mesh as assigned; leave it if the subnet is empty. Idempotent."""
+    async def set_mesh(self, mesh: MeshPart, *, is_booting: bool = False) -> None:
+        """Join the mesh as assigned; leave it if the subnet is empty. Idempotent.
+
+        `is_booting`: no manager has answered since the host's boot.
+        """
         ...
 
     async def set_networks(self, assignments: Assignments) -> None:
@@ -153,6 +156,7 @@ class Worker:
         self._network_retry = asyncio.Event()
         self._network_lock = asyncio.Lock()
         self._mesh: MeshPart | None = None
+        self._was_booting = False
         self._networks: _Networks | None = None
         self._ingress: IngressSet | None = None
         self._started: asyncio.Queue[TaskManager] = asyncio.Queue()
@@ -520,9 +524,10 @@ class Worker:
                     self._network_retry.set()
 
     async def _set_mesh(self, assignments: Assignments) -> None:
-        if assignments.mesh != self._mesh:
-            await self._network.set_mesh(assignments.mesh)
-            self._mesh = assignments.mesh
+        is_booting = self._links.boot_gate.is_closed
+        if assignments.mesh != self._mesh or is_booting != self._was_booting:
+            await self._network.set_mesh(assignments.mesh, is_booting=is_booting)
+            self._mesh, self._was_booting = assignments.mesh, is_booting
 
     async def _set_networks(self, assignments: Assignments) -> None:
         networks = _networks(assignments)

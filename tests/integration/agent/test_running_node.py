@@ -50,7 +50,7 @@ class Network:
         self.ingress = IngressSet()
         self.networks: Mapping[NetworkID, AssignedNetwork] = {}
 
-    async def set_mesh(self, mesh: MeshPart) -> None:
+    async def set_mesh(self, mesh: MeshPart, *, is_booting: bool = False) -> None:
         if self.broken:
             self.failures += 1
             raise Internal("the network is broken")
