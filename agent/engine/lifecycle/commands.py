@@ -12,7 +12,7 @@ exception, as in Docker.
 import asyncio
 import contextlib
 import math
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -134,29 +134,17 @@ class Lifecycle(TaskOwner):
         return True
 
     async def restart(
-        self,
-        container: Container,
-        seconds: int | None = None,
-        signal: str = "",
-        in_between: Callable[[], Awaitable[None]] | None = None,
+        self, container: Container, seconds: int | None = None, signal: str = ""
     ) -> None:
         """Stop and start a container. Its task, if any, keeps running."""
-        work = self._restart(container, seconds, signal, in_between)
+        work = self._restart(container, seconds, signal)
         await self._shielded(work, f"restart {container.id}")
 
-    async def _restart(
-        self,
-        container: Container,
-        seconds: int | None,
-        signal: str,
-        in_between: Callable[[], Awaitable[None]] | None,
-    ) -> None:
+    async def _restart(self, container: Container, seconds: int | None, signal: str) -> None:
         await wait_for_start(container)
         task_containers.check_start(container)
         with container.user_restart():
             await self._stop(container, seconds, signal)
-            if in_between is not None:
-                await in_between()
             await self._start_or_remove(container)
         self.publish(container, "restart")
 

@@ -43,6 +43,7 @@ from agent.engine.tasks.earlier_runs import (
 )
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task_delays import delayed_by
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import monotonic
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of
@@ -288,14 +289,18 @@ class TaskFiles:
         saved: list[str] = []
         with _passing_changes(old):
             saved = await handover.catch_up(old, new)
-
-        async def exchange() -> None:
-            with _passing_changes(old):
-                await handover.exchange_files(old, new, saved)
-
         if saved and new.state.running and not new.task_over:
             _log.info("container restarts to read saved files", id=new.id, paths=saved[:8])
-            await self._engine.lifecycle.restart(new, in_between=exchange)
+            await uninterrupted(self._restart_with(saved, old, new))
+
+    async def _restart_with(self, saved: list[str], old: Container, new: Container) -> None:
+        """The task goes on, as after `docker restart`."""
+        with new.user_restart():
+            await self._engine.lifecycle.stop(new)
+            with _passing_changes(old):
+                await handover.exchange_files(old, new, saved)
+            if not new.task_over:
+                await self._engine.lifecycle.start(new)
 
     def _copies_of(self, container: Container) -> list[tuple[Container, LiveCopy]]:
         return [
