@@ -3,13 +3,15 @@
 Every node on a network needs all its endpoints, and a message costs a node far more than an
 endpoint in it. A change is urgent if a connection could fail without it: a new endpoint, a
 service's first backend, a backend that stops. So is the last task of a service that starts.
-The others go out with the next message, or when their burst is over.
+The others go out with the next message, or when their burst is over. A stop-first successor
+starts only after a backend has stopped, so its endpoint can go out with that stop.
 """
 
 import math
 from collections.abc import Sequence
 
-from manager.state.serving import gets_requests, is_updating
+from manager.state.serving import gets_requests, is_updating, is_wanted_and_running
+from manager.state.slot_marks import kept_predecessor
 from manager.state.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Event
@@ -46,7 +48,7 @@ class Urgency:
         if not isinstance(task, Task) or self._affects_other_endpoints(task):
             return False
         if not isinstance(before, Task) or before.status.state < TaskState.ASSIGNED:
-            return task.status.state < TaskState.ASSIGNED
+            return task.status.state < TaskState.ASSIGNED or self._awaits_stop(task)
         if before.ended or not before.wanted:
             return True  # it has stopped serving earlier
         return isinstance(after, Task) and self._is_only_progress(before, after)
@@ -55,11 +57,20 @@ class Urgency:
         spec = task.service_spec
         return has_fixed_address(spec) or bool(self._view.sidecars_of(spec.name))
 
+    def _awaits_stop(self, task: Task) -> bool:
+        """Whether the task is held until a backend on all its networks stops."""
+        old = kept_predecessor(self._view, task)
+        if old is None or task.desired_state is not TaskState.READY:
+            return False
+        return is_wanted_and_running(old) and _networks(task) <= _networks(old)
+
     def _is_only_progress(self, before: Task, after: Task) -> bool:
         """Whether a task only advances in its start, and no client depends on that."""
         if after.ended or not after.wanted or before.status.state >= TaskState.RUNNING:
             return False
         if _placement(before) != _placement(after):
+            return False
+        if self._awaits_stop(before) and not self._awaits_stop(after):
             return False
         # The tasks of an app reach its starting tasks while none is serving.
         needed = TaskState.STARTING if app_of(after.service_spec.labels) else TaskState.RUNNING

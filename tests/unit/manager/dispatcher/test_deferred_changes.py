@@ -27,6 +27,7 @@ from shoal.model.objects import (
 from shoal.model.spec.service import PortConfig
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 from tests.unit.manager.dispatcher.simulated_managers import BACK, Agent, World, until, world
 from tests.unit.manager.orchestration.allocator.objects import service, task
 
@@ -36,6 +37,7 @@ PORTS = (PortConfig(protocol="tcp", target_port=80, published_port=8080),)
 APPLY_SECONDS = 0.2
 AT_ONCE = 0.05
 TASKS = [TaskID(f"web{number}") for number in range(10)]
+SUCCESSOR = TaskID("successor")
 
 
 async def cluster(made: World, nodes: int = SMALL_CLUSTER + 1, app: str = "") -> Agent:
@@ -163,6 +165,59 @@ async def test_task_that_an_update_has_started_goes_out_with_the_next_stop() -> 
         await made.desire(TASKS[0], TaskState.SHUTDOWN)
         await asyncio.sleep(AT_ONCE)
         assert (backends(client), len(client.stamps) - before) == (set(TASKS[1:]), 1)
+
+
+async def add_successor(made: World, old: TaskState, **fields) -> None:
+    """Assign a stop-first successor of the first task, during a burst."""
+    await report(made, old, TASKS[0])
+    await report(made, TaskState.RUNNING, TASKS[1])
+    await report(made, TaskState.RUNNING, TASKS[2])
+    await asyncio.sleep(AT_ONCE)
+    web = made.memory.service(made.found(TASKS[0]).service_id)
+    held = replace(
+        task(web, SUCCESSOR, node_id=NodeID("n1")),
+        status=TaskStatus(state=TaskState.ASSIGNED),
+        networks=(NetworkAttachment(network_id=BACK, addresses=("10.0.9.200/24",)),),
+        desired_state=TaskState.READY,
+        replaces=TASKS[0],
+        reason=Why.IMAGE_FIRST().text,
+    )
+    await made.commit(replace(held, **fields))
+    await asyncio.sleep(AT_ONCE)
+    assert SUCCESSOR in made.agents["n1"].assignments.tasks
+
+
+def knows_successor(agent: Agent) -> bool:
+    return f"{BACK}/{SUCCESSOR}" in agent.assignments.endpoints
+
+
+@pytest.mark.parametrize("cause", ["stop", "crash", "early start"])
+async def test_held_successor_goes_out_with_the_change_that_lets_it_start(cause: str) -> None:
+    async with world(8, 1) as made:
+        client = await cluster(made)
+        await add_successor(made, TaskState.RUNNING)
+        assert not knows_successor(client)
+        if cause == "stop":
+            await made.desire(TASKS[0], TaskState.SHUTDOWN)
+        elif cause == "crash":
+            await report(made, TaskState.FAILED, TASKS[0])
+        else:
+            await made.desire(SUCCESSOR, TaskState.RUNNING)
+        await asyncio.sleep(AT_ONCE)
+        assert knows_successor(client)
+
+
+@pytest.mark.parametrize(
+    ("old", "desired"),
+    [(TaskState.RUNNING, TaskState.RUNNING), (TaskState.PREPARING, TaskState.READY)],
+)
+async def test_successor_that_follows_no_serving_task_is_sent_at_once(
+    old: TaskState, desired: TaskState
+) -> None:
+    async with world(9, 1) as made:
+        client = await cluster(made)
+        await add_successor(made, old, desired_state=desired)
+        assert knows_successor(client)
 
 
 def sending_times(nodes: int, changes: list[float]) -> list[float]:
