@@ -4,6 +4,9 @@ Both are web servers of one app, without a restart delay, and take turns. The ti
 SIGKILL until the manager lists the next task as running. The files are written back to the disk
 before the first round, and `kept_files` are those that the last container has. The target is a
 `ratio` near 1. Swarm is left out, because it keeps no files.
+
+Only the first crashed container has used the files. Its unmount takes longer, because the
+kernel frees the cached inode of each one, so `used_files_seconds` has that restart alone.
 """
 
 import asyncio
@@ -52,6 +55,7 @@ def _measure(host: Host, rounds: int) -> dict[str, Any]:
     return {
         "empty_seconds": empty,
         "full_seconds": full,
+        "used_files_seconds": round(results[0]["full"]["seconds"], 3),
         "ratio": round(full / empty, 2),
         "kept_files": sum(len(names) for _, _, names in _files_of(host).walk()),
     }
