@@ -18,6 +18,8 @@ from functools import cache
 from itertools import groupby
 from typing import Final, override
 
+from shoal.common.sparse_files import SparseWriter
+
 GZIP_MAGIC: Final = b"\x1f\x8b"
 GZIP_HEADER: Final = GZIP_MAGIC + b"\x08\0\0\0\0\0\0\xff"  # without a name or a time
 _LAST_BLOCK: Final = b"\x03\0"
@@ -115,13 +117,13 @@ class LayerWriter:
     """
 
     def __init__(self, file: int, *, is_compressed: bool) -> None:
-        self._file = file
+        self._output = SparseWriter(file, _PIECE)
         self._is_compressed = is_compressed
         self._archive_hash, self._file_hash = hashlib.sha256(), hashlib.sha256()
         self._waiting = bytearray()
         self._running = deque[_Compression]()
         self._threads = min(_MAX_THREADS, len(os.sched_getaffinity(0)))
-        self._checksum = self._offset = self.size = 0
+        self._checksum = self.size = 0
         self.diff_id = self.blob = ""
         if is_compressed:
             self._append(GZIP_HEADER)
@@ -131,7 +133,7 @@ class LayerWriter:
         self._waiting += data
         while len(self._waiting) >= _BLOCK:
             if not self._is_compressed:
-                self._append_plain(self._take_block(_BLOCK))
+                self._output.write(self._take_block(_BLOCK))
                 continue
             block = self._take_block(_end_of_block(self._waiting))
             if len(self._running) >= self._threads:
@@ -143,13 +145,14 @@ class LayerWriter:
         rest = self._take_block(len(self._waiting))
         self.diff_id = self.blob = f"sha256:{self._archive_hash.hexdigest()}"
         if not self._is_compressed:
-            self._append_plain(rest)
-            os.ftruncate(self._file, self._offset)
+            self._output.write(rest)
+            self._output.finish()
             return
         end = deflate_block(rest) + gzip_trailer(self._checksum, self.size)
         while self._running:
             self._append(self._running.popleft().result())
         self._append(end)
+        self._output.finish()
         self.blob = f"sha256:{self._file_hash.hexdigest()}"
 
     def _take_block(self, size: int) -> bytes:
@@ -161,17 +164,6 @@ class LayerWriter:
             self._checksum = zlib.crc32(block, self._checksum)
         return block
 
-    def _append_plain(self, block: bytes) -> None:
-        for at in range(0, len(block), _PIECE):
-            if (piece := block[at : at + _PIECE]) == _ZEROS:
-                self._offset += _PIECE  # leave a hole
-            else:
-                self._append(piece)
-
     def _append(self, data: bytes) -> None:
-        if self._is_compressed:
-            self._file_hash.update(data)
-        while data:
-            written = os.pwrite(self._file, data, self._offset)
-            self._offset += written
-            data = data[written:]
+        self._file_hash.update(data)
+        self._output.write(data)

@@ -14,6 +14,7 @@ from weakref import WeakValueDictionary
 
 from agent.disk.file_ids import file_id
 from shoal.common.clock import monotonic
+from shoal.common.sparse_files import data_ranges
 from shoal.model.volumes.room import CopySize
 
 _MAX_THREADS = 2
@@ -114,7 +115,6 @@ def _written_bytes(path: str, status: os.stat_result) -> int:
         return 0
     if status.st_blocks * 512 < _MAY_BE_PREALLOCATED:
         return min(status.st_size, status.st_blocks * 512)
-    written = offset = 0
     with contextlib.ExitStack() as stack:
         # A container may have put a device or a pipe there, which must not be opened.
         stack.callback(os.close, handle := os.open(path, os.O_PATH | os.O_NOFOLLOW))
@@ -124,12 +124,7 @@ def _written_bytes(path: str, status: os.stat_result) -> int:
             return 0
         flags = os.O_RDONLY | os.O_NONBLOCK
         stack.callback(os.close, file := os.open(f"/proc/self/fd/{handle}", flags))
-        with contextlib.suppress(OSError):  # no data follows
-            while offset < status.st_size:
-                start = os.lseek(file, offset, os.SEEK_DATA)
-                offset = os.lseek(file, start, os.SEEK_HOLE)
-                written += offset - start
-    return written
+        return sum(end - start for start, end in data_ranges(file, 0, status.st_size))
 
 
 def _size_of_file(entry: os.DirEntry[str], seen: set[int]) -> int:

@@ -3,7 +3,6 @@
 import asyncio
 import bz2
 import lzma
-import os
 import re
 import zlib
 from collections.abc import AsyncIterable, Callable
@@ -15,6 +14,7 @@ from typing import Any
 
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.linux.process_memory import bulk_transfer
+from shoal.common.sparse_files import SparseWriter
 from shoal.common.tar.stream import ZSTD
 from shoal.model.errors import InvalidArgument, ResourceExhausted
 
@@ -28,16 +28,12 @@ _BZIP2 = re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)")
 
 async def write_decompressed(archive: AsyncIterable[bytes], file: Path, limit: int) -> None:
     """Write a whole archive, decompressed, to a file."""
-
-    def write(plain: bytes) -> None:
-        if plain != bytes(len(plain)):
-            target.write(plain)
-        else:  # leave a hole: some archives end in gigabytes of zeros
-            target.seek(len(plain), os.SEEK_CUR)
-
     with await open_in_thread(lambda: file.open("wb")) as target:
-        await decompress(archive, write, limit)
-        await uninterrupted(asyncio.to_thread(target.truncate))
+        writer = SparseWriter(
+            target.fileno(), _CHUNK
+        )  # some archives end in gigabytes of zeros
+        await decompress(archive, writer.write, limit)
+        await uninterrupted(asyncio.to_thread(writer.finish))
 
 
 async def decompress(

@@ -36,6 +36,7 @@ from agent.images.layer_stream import LayerStream
 from shoal.common.linux import libc
 from shoal.common.linux.descriptor_passing import receive_descriptors
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
+from shoal.common.sparse_files import SparseWriter
 from shoal.common.tar.reader import ArchiveReader, Refused
 from shoal.common.tar.stream import CHUNK
 
@@ -206,12 +207,12 @@ class Unpacker:
             self._remove_existing(path)
             target = os.open(path, _CREATE, 0o600)
         try:
-            done = 0
-            while done < member.size:
-                if not (chunk := source.read(min(member.size - done, CHUNK))):
+            writer = SparseWriter(target, CHUNK)
+            while left := member.size - writer.offset:
+                if not (chunk := source.read(min(left, CHUNK))):
                     raise Refused(f"its archive ends within {member.name!r}")
-                _write_chunk(target, chunk, done)
-                done += len(chunk)
+                writer.write(chunk)
+            writer.finish()
             self._set_attributes(target, member)
         finally:
             os.close(target)
@@ -280,16 +281,6 @@ def _chown(file: str | int, uid: int, gid: int) -> bool:
             return False
         raise
     return True
-
-
-def _write_chunk(target: int, chunk: bytes, offset: int) -> None:
-    """Append a chunk to a file of `offset` bytes."""
-    if not chunk[0] and chunk.count(0) == len(chunk):
-        os.ftruncate(target, offset + len(chunk))  # leave a hole: some sparse files are huge
-        return
-    written = 0
-    while written < len(chunk):
-        written += os.pwrite(target, chunk[written:], offset + written)
 
 
 def _mode(path: str) -> int | None:

@@ -20,12 +20,12 @@ from agent.images.image import ImageConfig
 from agent.runtime.oci.rootfs import open_inside
 from agent.volumes.seeding.entries import ROOT, child_of
 from shoal.common.clock import monotonic
+from shoal.common.sparse_files import same_content
 from shoal.model.api.node_checks.hidden_files import HiddenFileNames, HiddenFilesQuery
 from shoal.model.apps.files.sent_files import is_text
 from shoal.model.volumes.database_files import SINGLE_FILE_SUFFIXES, Databases
 from shoal.model.volumes.refresh_commands import refreshes, script_names
 
-_CHUNK = 1 << 18
 _SAMPLE = 2000
 """How many names of a volume are searched for a database, nearest to its root first."""
 _MOST_FILES = 4
@@ -167,15 +167,7 @@ class _Search:
     def _are_equal(self, one: BinaryIO | None, other: BinaryIO | None) -> bool:
         if one is None or other is None:
             return one is other
-        if os.fstat(one.fileno()).st_size != os.fstat(other.fileno()).st_size:
-            return False
-        one.seek(0)
-        other.seek(0)
-        while chunk := one.read(_CHUNK):
-            self._check_time()
-            if chunk != other.read(_CHUNK):
-                return False
-        return True
+        return same_content(one.fileno(), other.fileno(), self._check_time)
 
     def _files(self, layers: Sequence[Path]) -> dict[str, Path]:
         """Return the mount's regular files, each in the layer that provides it."""

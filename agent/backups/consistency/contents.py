@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from agent.runtime.oci.rootfs import open_without_symlinks
+from shoal.common.sparse_files import data_offsets, is_zeros, write_all
 
 _CHUNK = 1 << 20
 _FICLONE = 0x40049409
@@ -46,7 +47,7 @@ def digest_of(file: int, size: int, stop: threading.Event) -> bytes:
     digest = hashlib.sha256()
     for offset in _offsets((file,), size, stop):
         chunk = os.pread(file, min(_CHUNK, size - offset), offset)
-        if chunk != bytes(len(chunk)):  # a hole that was only allocated is no change
+        if not is_zeros(chunk):  # a hole that was only allocated is no change
             digest.update(offset.to_bytes(8))
             digest.update(chunk)
     return digest.digest()
@@ -61,9 +62,7 @@ def update_copy(file: int, copy: int, stop: threading.Event) -> bool:
         chunk = os.pread(file, min(_CHUNK, size - offset), offset)
         if chunk != os.pread(copy, _CHUNK, offset):
             has_changed = True
-            while chunk:
-                written = os.pwrite(copy, chunk, offset)
-                chunk, offset = chunk[written:], offset + written
+            write_all(copy, chunk, offset)
     return has_changed
 
 
@@ -77,20 +76,7 @@ def clone(file: int, copy: int) -> bool:
 
 
 def _offsets(files: tuple[int, ...], size: int, stop: threading.Event) -> Iterator[int]:
-    """Yield the start of each chunk in which one of the files has data."""
-    offset = 0
-    while (offset := min(_next_data(file, offset, size) for file in files)) < size:
+    for offset in data_offsets(files, size, _CHUNK):
         if stop.is_set():
             raise Stopped
-        offset -= offset % _CHUNK
         yield offset
-        offset += _CHUNK
-
-
-def _next_data(file: int, offset: int, size: int) -> int:
-    try:
-        return os.lseek(file, offset, os.SEEK_DATA)
-    except OSError as error:
-        if error.errno != errno.ENXIO:
-            raise
-        return size

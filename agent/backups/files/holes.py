@@ -6,10 +6,10 @@ import stat
 from pathlib import Path
 
 from shoal.common.linux import libc
+from shoal.common.sparse_files import is_zeros
 
 _BLOCK = 256 << 10
 _SAMPLE = 512
-_ZEROS = bytes(_BLOCK)
 _CAPABILITIES = "security.capability"
 
 
@@ -32,8 +32,8 @@ def _punch(path: str, found: os.stat_result) -> None:
     descriptor = os.open(path, os.O_RDWR | os.O_NOFOLLOW)
     try:
         for offset in range(0, found.st_size - _BLOCK + 1, _BLOCK):
-            is_likely = os.pread(descriptor, _SAMPLE, offset) == _ZEROS[:_SAMPLE]
-            if is_likely and os.pread(descriptor, _BLOCK, offset) == _ZEROS:
+            is_likely = is_zeros(os.pread(descriptor, _SAMPLE, offset))
+            if is_likely and is_zeros(os.pread(descriptor, _BLOCK, offset)):
                 libc.punch_hole(descriptor, offset, _BLOCK)
         os.utime(descriptor, ns=(found.st_atime_ns, found.st_mtime_ns))
     except OSError as error:

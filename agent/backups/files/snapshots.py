@@ -12,7 +12,7 @@ from agent.backups.files.holes import punch_holes
 from agent.backups.files.link_targets import mend_links
 from agent.backups.files.listing import ListedFile
 from agent.backups.files.read_errors import ReadErrors
-from agent.backups.files.sparse_files import largest_files, restore_sparsely
+from agent.backups.files.sparse_restore import largest_files, restore_sparsely
 from agent.backups.files.sqlite_copies import SqliteCopies
 from agent.disk.xfs_attributes import ACL_ALIASES
 from shoal.common.aio.child_processes import isolated_python

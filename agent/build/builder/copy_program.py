@@ -21,19 +21,18 @@ import shutil
 import stat
 import sys
 import tarfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from agent.disk.confinement import confine
 from agent.disk.layer_writer import LayerWriter
+from shoal.common.sparse_files import PAGE, SparseWriter, is_sparse, read_chunks
 from shoal.common.tar.headers import END_OF_ARCHIVE, plain_file_header
 
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _CHUNK: Final = 1 << 18
-_ZEROS: Final = bytes(_CHUNK)
-_PAGE_OF_ZEROS: Final = bytes(4096)
 _TAR_TYPES: Final = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -144,14 +143,21 @@ class Writer:
             _set_attributes(f"{self._directory}/{member.path}", member)
 
     def _copy_content(self, member: Member, file: int | None) -> None:
-        source, end = self._sources.open(member), 0
-        for at, chunk in _chunks(source, member, skips_holes=self._archive is None):
+        source = self._sources.open(member)
+        has_holes = member.size > PAGE and is_sparse(os.fstat(source))
+        writer = None if file is None else SparseWriter(file, PAGE if has_holes else _CHUNK)
+        skips_holes = has_holes and self._archive is None
+        for at, chunk in read_chunks(source, member.size, _CHUNK, skips_holes=skips_holes):
+            if len(chunk) < min(_CHUNK, member.size - at):
+                raise OSError(errno.EIO, "its source has become shorter", member.path)
             if self._archive is not None:
                 self._archive.write(chunk)
-            if file is not None:
-                end = _write_at(file, chunk, at)
-        if file is not None and end < member.size:
-            os.ftruncate(file, member.size)
+            if writer is not None:
+                writer.offset = at
+                writer.write(chunk)
+        if writer is not None:
+            writer.offset = member.size
+            writer.finish()
         os.close(source)
 
     def _add_other(self, path: str, member: Member) -> None:
@@ -170,31 +176,6 @@ class Writer:
         else:
             os.mkfifo(path, 0o600)
             _set_attributes(path, member)
-
-
-def _chunks(source: int, member: Member, *, skips_holes: bool) -> Iterator[tuple[int, bytes]]:
-    """Yield the pieces of a file, each with its offset."""
-    at = 0
-    while at < member.size:
-        try:
-            at = os.lseek(source, at, os.SEEK_DATA) if skips_holes else at
-        except OSError as error:
-            if error.errno == errno.ENXIO:  # nothing but a hole is left
-                return
-            raise
-        if not (chunk := os.pread(source, min(_CHUNK, member.size - at), at)):
-            raise OSError(errno.EIO, "its source has become shorter", member.path)
-        yield at, chunk
-        at += len(chunk)
-
-
-def _write_at(file: int, data: bytes, at: int) -> int:
-    """Write data, but leave a hole for many zeros at its end. Return where the writing ends."""
-    if data.endswith(_PAGE_OF_ZEROS):
-        data = b"" if data == _ZEROS else data.rstrip(b"\0")
-    while (written := os.pwrite(file, data, at)) < len(data):
-        data, at = data[written:], at + written
-    return at + written
 
 
 def _create(path: str, mode: int) -> int:

@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 from agent.engine.files.layer_files import Entry, opened, reading
+from shoal.common.sparse_files import same_content
 
 _MAX_FILES, _MAX_PATH_LENGTH = 500_000, 1000
 """These bound the memory. A copy of a further file counts as data."""
 _RECENT_LISTINGS = 16
 _SECONDS = 0.3
-_CHUNK = 1 << 20
 
 
 class _Place(NamedTuple):
@@ -133,8 +133,4 @@ def _listing_of(place: _Place) -> _Listing:
 
 def _are_equal(first: Entry, second: Entry, allowance: Allowance) -> bool:
     with reading(first) as one, reading(second) as other:
-        while (chunk := os.read(one, _CHUNK)) == os.read(other, _CHUNK):
-            if not chunk:
-                return True
-            allowance.check()
-    return False
+        return same_content(one, other, allowance.check)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from agent.runtime.oci.rootfs import open_without_symlinks
+from shoal.common.sparse_files import data_ranges
 
 _CHUNK = 1 << 24
 _TRIES = 3
@@ -156,17 +157,12 @@ def copy_content(entry: Entry, copy: int, stop: threading.Event) -> os.stat_resu
 def _copy_blocks(file: int, copy: int, size: int, stop: threading.Event) -> None:
     if os.fstat(copy).st_size:
         os.ftruncate(copy, 0)
-    offset = 0
-    while offset < size and not stop.is_set():
-        try:
-            offset = os.lseek(file, offset, os.SEEK_DATA)
-            count = min(os.lseek(file, offset, os.SEEK_HOLE) - offset, _CHUNK)
-        except OSError as error:
-            if error.errno != errno.ENXIO:  # the rest is a hole
-                raise
-            break
+    for offset, end in data_ranges(file, 0, size):
         os.lseek(copy, offset, os.SEEK_SET)
-        offset += os.sendfile(copy, file, offset, count) or size
+        while offset < end and not stop.is_set():
+            offset += os.sendfile(copy, file, offset, min(end - offset, _CHUNK)) or size
+        if stop.is_set():
+            break
     os.ftruncate(copy, size)
 
 

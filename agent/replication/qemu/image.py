@@ -27,6 +27,7 @@ from shoal.common.error_text import printable
 from shoal.common.linux import libc
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_checked
 from shoal.common.linux.synced_files import replace_file, sync_directory
+from shoal.common.sparse_files import data_ranges
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _log = structlog.get_logger(__name__)
@@ -109,9 +110,7 @@ class Image:
         found = dict.fromkeys(range(first, first + count), _HASH_OF_HOLE)
         descriptor = os.open(self.file, os.O_RDONLY | os.O_DIRECT)
         try:
-            ranges = tree_comparison.data_ranges(
-                descriptor, first * CHUNK, (first + count) * CHUNK
-            )
+            ranges = data_ranges(descriptor, first * CHUNK, (first + count) * CHUNK)
             written = {
                 n for start, end in ranges for n in range(start // CHUNK, -(-end // CHUNK))
             }
@@ -181,7 +180,7 @@ def _used_size(file: Path) -> int:
     """Return the whole MiB that cover an image's file system and all that was written to it."""
     with file.open("rb") as image:
         superblock = os.pread(image.fileno(), _SUPERBLOCK.size, _SUPERBLOCK_AT)
-        ends = [end for _, end in tree_comparison.data_ranges(image.fileno(), 0, MAX_SIZE)]
+        ends = [end for _, end in data_ranges(image.fileno(), 0, MAX_SIZE)]
     blocks, shift, magic = _SUPERBLOCK.unpack(superblock.ljust(_SUPERBLOCK.size, b"\0"))
     size = blocks * 1024 << shift if magic == _EXT4_MAGIC and shift <= _LARGEST_SHIFT else 0
     return min(-(-max(size, CHUNK, *ends) // CHUNK) * CHUNK, MAX_SIZE)
@@ -203,7 +202,7 @@ def _extend(file: Path, start: int, end: int) -> None:
         try:
             libc.reserve_space(descriptor, start, end - start)
         except OSError as error:
-            is_unused = not any(tree_comparison.data_ranges(descriptor, start, end))
+            is_unused = not any(data_ranges(descriptor, start, end))
             if error.errno == errno.ENOSPC and is_unused:  # it has taken all that was left
                 libc.punch_hole(descriptor, start, end - start)
             raise

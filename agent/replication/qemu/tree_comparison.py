@@ -1,13 +1,13 @@
 """Compares a directory with its copy: content, owners, modes, times, attributes. Blocking."""
 
-import errno
 import os
 import stat
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
-_PIECE = 1 << 20
+from shoal.common.sparse_files import same_content
+
 _HOST_ATTRIBUTES = ("security.selinux", "btrfs.", "trusted.SGI_")
 
 
@@ -38,21 +38,6 @@ def first_difference(original: Path, copy: Path, stop: threading.Event) -> str:
     return ""
 
 
-def data_ranges(descriptor: int, start: int, end: int) -> Iterator[tuple[int, int]]:
-    """Yield the start and end of each part of a file's range that is no hole."""
-    while start < end:
-        try:
-            start = os.lseek(descriptor, start, os.SEEK_DATA)
-        except OSError as error:
-            if error.errno == errno.ENXIO:
-                return
-            raise
-        if start < end:
-            hole = os.lseek(descriptor, start, os.SEEK_HOLE)
-            yield start, min(hole, end)
-            start = hole
-
-
 def _metadata(path: Path) -> dict[str, object]:
     status = path.lstat()
     found: dict[str, object] = {
@@ -75,15 +60,4 @@ def _metadata(path: Path) -> dict[str, object]:
 
 def _same_content(original: Path, copy: Path, stop: threading.Event) -> bool:
     with original.open("rb", buffering=0) as one, copy.open("rb", buffering=0) as other:
-        left, right = one.fileno(), other.fileno()
-        size = os.fstat(left).st_size
-        pieces = {
-            piece
-            for descriptor in (left, right)
-            for start, end in data_ranges(descriptor, 0, size)
-            for piece in range(start - start % _PIECE, end, _PIECE)
-        }
-        return all(
-            not stop.is_set() and os.pread(left, _PIECE, at) == os.pread(right, _PIECE, at)
-            for at in sorted(pieces)
-        )
+        return same_content(one.fileno(), other.fileno(), stop.is_set)

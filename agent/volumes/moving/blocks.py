@@ -1,44 +1,23 @@
 """Reads a file in segments, and finds the blocks that differ from a copy's. Blocking."""
 
-import errno
 import os
 from collections.abc import Iterator
 from hashlib import sha256
 
 from agent.volumes.moving.messages import Segment
+from shoal.common.sparse_files import is_sparse, read_chunks, without_zeros
 
-_PAGE, _BLOCK = 4 << 10, 64 << 10
+_BLOCK = 64 << 10
 SEGMENT_BYTES = 2 << 20
 _DIGEST_BYTES = 16
-_ZERO_PAGE = bytes(_PAGE)
-
-
-def is_sparse(status: os.stat_result) -> bool:
-    return status.st_size > _PAGE and status.st_blocks * 512 < status.st_size
 
 
 def read_segments(descriptor: int, status: os.stat_result) -> Iterator[tuple[int, bytes]]:
     """Yield the segments that are not holes, each with its number, up to the file's size."""
-    offset, has_holes = 0, is_sparse(status)
-    while offset < status.st_size:
-        if has_holes:
-            try:
-                offset = os.lseek(descriptor, offset, os.SEEK_DATA)
-            except OSError as error:
-                if error.errno == errno.ENXIO:
-                    return
-                raise
-            offset -= offset % SEGMENT_BYTES
-            if offset >= status.st_size:
-                return
-        length = min(SEGMENT_BYTES, status.st_size - offset)
-        data = os.pread(descriptor, length, offset)
-        while len(data) < length:
-            # If the file has shrunk, it has a new stamp, so the next pass reads it again.
-            missing = length - len(data)
-            data += os.pread(descriptor, missing, offset + len(data)) or bytes(missing)
-        yield offset // SEGMENT_BYTES, data
-        offset += length
+    size = status.st_size
+    for at, data in read_chunks(descriptor, size, SEGMENT_BYTES, skips_holes=is_sparse(status)):
+        # If the file has shrunk, it has a new stamp, so the next pass reads it again.
+        yield at // SEGMENT_BYTES, data.ljust(min(SEGMENT_BYTES, size - at), b"\0")
 
 
 def digests_of(data: bytes) -> bytes:
@@ -61,14 +40,11 @@ def difference(number: int, data: bytes, known: bytes, *, has_holes: bool) -> Se
         at = start // _BLOCK * _DIGEST_BYTES
         if digests[at : at + _DIGEST_BYTES] == known[at : at + _DIGEST_BYTES]:
             continue
-        block = data[start : start + _BLOCK]
-        if not has_holes or _ZERO_PAGE not in block:
-            segment.pieces.append((offset + start, block))
-            continue
-        if known:
-            segment.holes.append((offset + start, _BLOCK))
-        pages = ((at, block[at : at + _PAGE]) for at in range(0, len(block), _PAGE))
-        segment.pieces += [(offset + start + at, p) for at, p in pages if p != _ZERO_PAGE]
+        place, block = offset + start, data[start : start + _BLOCK]
+        pieces = without_zeros(block, place) if has_holes else [(place, block)]
+        if known and pieces != [(place, block)]:
+            segment.holes.append((place, _BLOCK))
+        segment.pieces += pieces
     return segment
 
 

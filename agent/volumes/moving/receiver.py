@@ -30,6 +30,7 @@ from agent.volumes.moving.messages import (
     failure_at,
 )
 from shoal.common.linux import libc
+from shoal.common.sparse_files import write_all
 
 _DEFAULT_ACL = "system.posix_acl_default"
 _OWN_ATTRIBUTE = "security.selinux"
@@ -157,10 +158,7 @@ def _patch(descriptor: int, segment: Segment, digests: Digests) -> int:
     for offset, length in segment.holes:
         libc.punch_hole(descriptor, offset, length)
     for offset, data in segment.pieces:
-        written = os.pwrite(descriptor, data, offset)
-        while written < len(data):
-            written += os.pwrite(descriptor, data[written:], offset + written)
-        end = offset + written
+        end = write_all(descriptor, data, offset)
     if segment.digests:
         digests[segment.number] = segment.digests
     else:

@@ -29,6 +29,7 @@ from agent.volumes.moving.messages import (
     Writer,
     failure_at,
 )
+from shoal.common.sparse_files import is_sparse
 
 SETTLED_SECONDS = 60
 """How long direct I/O may take, even on a disk that is throttled."""
@@ -179,7 +180,7 @@ class Sender:
     ) -> None:
         metadata = self._metadata(descriptor, status)
         self._change(Open(name))
-        has_holes, seen = blocks.is_sparse(status), set[int]()
+        has_holes, seen = is_sparse(status), set[int]()
         room = status.st_blocks * 512  # the total of the progress is the volume's room
         for number, data in blocks.read_segments(descriptor, status):
             seen.add(number)

@@ -23,9 +23,9 @@ from agent.volumes.seeding.entries import (
     parent_of,
     with_parents,
 )
+from shoal.common.sparse_files import is_sparse, read_chunks, without_zeros, write_all
 
 _CHUNK = 1 << 20
-_BLOCK = 4096
 _READ = os.O_RDONLY | os.O_NOATIME  # or each read would cost a write
 _KINDS = {stat.S_IFDIR: Kind.DIRECTORY, stat.S_IFREG: Kind.FILE, stat.S_IFLNK: Kind.SYMLINK}
 
@@ -117,30 +117,17 @@ def read_content(source: int, progress: Progress, copy_to: int | None = None) ->
 def _read(
     source: int, status: os.stat_result, progress: Progress, copy_to: int | None
 ) -> bytes:
-    digest, offset = hashlib.sha256(), 0
-    is_sparse = status.st_blocks * 512 < status.st_size
-    # Asking for more than the rest would map and unmap a whole chunk for each small file.
-    while (left := status.st_size - offset) and (
-        chunk := os.pread(source, min(left, _CHUNK), offset)
-    ):
+    digest, length, has_holes = hashlib.sha256(), 0, is_sparse(status)
+    for _, chunk in read_chunks(source, status.st_size, _CHUNK, skips_holes=False):
         progress.advance(size=len(chunk))
         digest.update(chunk)
         if copy_to is not None:
-            for start, data in _without_zeros(chunk) if is_sparse else ((0, chunk),):
-                written = 0
-                while written < len(data):
-                    written += os.pwrite(copy_to, data[written:], offset + start + written)
-        offset += len(chunk)
-    if copy_to is not None and is_sparse:
-        os.ftruncate(copy_to, offset)
+            for at, data in without_zeros(chunk, length) if has_holes else [(length, chunk)]:
+                write_all(copy_to, data, at)
+        length += len(chunk)  # if the source shrinks, the copy still has what the digest has
+    if copy_to is not None and has_holes:
+        os.ftruncate(copy_to, length)
     return digest.digest()
-
-
-def _without_zeros(chunk: bytes) -> Iterator[tuple[int, bytes]]:
-    if chunk != bytes(len(chunk)):
-        for start in range(0, len(chunk), _BLOCK):
-            if (block := chunk[start : start + _BLOCK]) != bytes(len(block)):
-                yield start, block
 
 
 def copy_entry(

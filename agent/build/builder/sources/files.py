@@ -24,11 +24,11 @@ from agent.build.builder.sources.known_files import KnownFile, KnownFiles
 from agent.disk.file_ids import file_id
 from agent.disk.layer_format import KEPT_ATTRIBUTES
 from agent.runtime.oci.rootfs import open_inside
+from shoal.common.sparse_files import is_zeros, read_chunks
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.path_patterns import PathPattern
 
 _BLOCK = 1 << 20
-_ZEROS = bytes(_BLOCK)
 _WILDCARD = re.compile(r"(?:[^\\]|^)(?:\\\\)*[*?\[]")
 _MAX_DEPTH = 400
 _ENTRY = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
@@ -307,19 +307,10 @@ def _encoded(name: str) -> bytes:
 
 def _content_digest(descriptor: int, size: int) -> str:
     """Return a file's digest, skipping blocks of zeros: sparse files can have huge holes."""
-    digest, at = hashlib.sha256(), 0
-    while at < size:
-        try:
-            if size > _BLOCK:
-                at = os.lseek(descriptor, at, os.SEEK_DATA) // _BLOCK * _BLOCK
-        except OSError as error:
-            if error.errno == errno.ENXIO:  # only a hole is left
-                break
-            raise
-        block = os.pread(descriptor, min(_BLOCK, size), at)  # a large buffer costs an mmap
-        if not _ZEROS.startswith(block):
+    digest = hashlib.sha256()
+    for at, block in read_chunks(descriptor, size, _BLOCK, skips_holes=size > _BLOCK):
+        if not is_zeros(block):
             digest.update(f"{at}\0".encode() + block)
-        at += _BLOCK
     return digest.hexdigest()
 
 

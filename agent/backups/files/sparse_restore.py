@@ -13,7 +13,6 @@ import stat
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path, PurePosixPath
-from typing import BinaryIO
 
 import msgspec
 
@@ -25,6 +24,7 @@ from shoal.common.backup.restic import Restic
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.timestamps import parse_nanoseconds
 from shoal.common.error_text import printable
+from shoal.common.sparse_files import PAGE, SparseWriter, is_zeros
 from shoal.model.errors import FailedPrecondition
 
 _SHARE_FOR_RESTIC = 0.8
@@ -32,8 +32,6 @@ _SHARE_FOR_RESTIC = 0.8
 _SMALLEST_BYTES = 1 << 20
 _MAX_FILES = 5000
 """Each is an argument of restic."""
-_BLOCK = 4096
-_ZEROS = bytes(_BLOCK)
 _SPECIAL_BITS = {1 << 23: stat.S_ISUID, 1 << 22: stat.S_ISGID, 1 << 20: stat.S_ISVTX}
 """restic stores Go's file modes."""
 
@@ -107,7 +105,7 @@ async def restore_sparsely(
                 continue
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL
             with os.fdopen(os.open(path.name, flags, 0o600, dir_fd=parent), "wb") as output:
-                await _download(restic, snapshot, file, output)
+                await _download(restic, snapshot, file, output.fileno())
                 _set_metadata(output.fileno(), node)
 
 
@@ -120,29 +118,19 @@ def _parent_of(directory: Path, path: PurePosixPath) -> Iterator[int]:
         os.utime(parent, ns=(before.st_atime_ns, before.st_mtime_ns))
 
 
-async def _download(restic: Restic, snapshot: str, file: ListedFile, output: BinaryIO) -> None:
-    offset = 0
+async def _download(restic: Restic, snapshot: str, file: ListedFile, output: int) -> None:
+    writer = SparseWriter(output, PAGE)
     async with restic.output("dump", "--quiet", "--", snapshot, file.path) as chunks:
         async for chunk in counted(chunks, file.size):
-            if chunk != bytes(len(chunk)):
-                await uninterrupted(asyncio.to_thread(_write_data, output, chunk, offset))
-            offset += len(chunk)
-    if offset != file.size:
+            if is_zeros(chunk):  # saves a thread
+                writer.offset += len(chunk)
+            else:
+                await uninterrupted(asyncio.to_thread(writer.write, chunk))
+    if writer.offset != file.size:
         raise FailedPrecondition(
-            f"restic read {offset} of the {file.size} bytes of {printable(file.path)}"
+            f"restic read {writer.offset} of the {file.size} bytes of {printable(file.path)}"
         )
-    output.truncate(offset)
-
-
-def _write_data(output: BinaryIO, chunk: bytes, offset: int) -> None:
-    """Write the parts of a chunk that are not zeros, by the blocks of the file."""
-    step = _BLOCK if _ZEROS in chunk else len(chunk) + _BLOCK
-    for start in range(-(offset % _BLOCK), len(chunk), step):
-        part = chunk[max(start, 0) : start + step]
-        if part != _ZEROS[: len(part)]:
-            output.seek(offset + max(start, 0))
-            output.write(part)
-    output.flush()
+    writer.finish()
 
 
 def _set_metadata(file: int, node: _Node) -> None:
