@@ -23,7 +23,7 @@ from shoal.common.clock import monotonic
 from shoal.common.sparse_files import same_content
 from shoal.model.api.node_checks.hidden_files import HiddenFileNames, HiddenFilesQuery
 from shoal.model.apps.files.sent_files import is_text
-from shoal.model.volumes.database_files import SINGLE_FILE_SUFFIXES, Databases
+from shoal.model.volumes.database_files import Databases
 from shoal.model.volumes.refresh_commands import refreshes, script_names
 
 _SAMPLE = 2000
@@ -100,7 +100,7 @@ class _Search:
         databases = Databases({*old, *new, *sample})
         names.sort(key=lambda name: (_look_alike(old.get(name), new.get(name)), name))
         for name in names:
-            if name.endswith(SINGLE_FILE_SUFFIXES) or databases.containing(name) is not None:
+            if databases.owns(name):
                 continue
             if any(PurePosixPath(name).is_relative_to(path) for path in self._query.covered):
                 continue

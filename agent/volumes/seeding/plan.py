@@ -24,7 +24,7 @@ from agent.volumes.seeding.entries import (
 )
 from agent.volumes.seeding.record import Record
 from shoal.model.apps.files.replacements import Replacements, edit_key
-from shoal.model.volumes.database_files import Databases, is_single_file_database
+from shoal.model.volumes.database_files import Databases
 
 _NO_REPLACEMENTS = Replacements()
 
@@ -147,7 +147,7 @@ def plan_following(
     obsolete = [
         path
         for path, seeded in record.files.items()
-        if not (path in seed or is_directory(seeded) or _is_of_database(path, databases))
+        if not (path in seed or is_directory(seeded) or databases.owns(path))
     ]
     replaceable = _replaceable(record, seed, databases, accepted)
     return _Planner(record, found, seed, others).run(obsolete, replaceable, accepted)
@@ -158,7 +158,7 @@ def missed_files(plan: SeedingPlan, found: Entries, seed: Entries) -> set[str]:
     if not plan.left_out or plan.is_postponed:
         return set()
     databases = Databases({*plan.files, *found, *seed}, is_cautious=True)
-    return {p for p in plan.left_out & seed.keys() if not _is_of_database(p, databases)}
+    return {p for p in plan.left_out & seed.keys() if not databases.owns(p)}
 
 
 def _replaceable(
@@ -168,12 +168,8 @@ def _replaceable(
         path
         for path, entry in (seed.items() if accepted.keys else ())
         if _key(path, record.files.get(path), entry) in accepted.keys
-        if not _is_of_database(path, databases)
+        if not databases.owns(path)
     }
-
-
-def _is_of_database(path: str, databases: Databases) -> bool:
-    return databases.containing(path) is not None or is_single_file_database(path)
 
 
 def _key(path: str, seeded: Entry | None, entry: Entry) -> str:

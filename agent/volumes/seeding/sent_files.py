@@ -36,7 +36,7 @@ from shoal.model.apps.files.sent_files import (
     group_of,
     is_settings,
 )
-from shoal.model.volumes.database_files import Databases, is_single_file_database
+from shoal.model.volumes.database_files import Databases
 
 MAX_LISTED_FILES = 20_000
 _MAX_FOREIGN_NAMES = 1000
@@ -130,9 +130,7 @@ class SentListing:
 
     def _marked(self, file: SentFile, databases: Databases) -> SentFile:
         """Tell whether the project's file can replace the app's version."""
-        if not file.is_changed or is_single_file_database(file.path):
-            return file
-        if databases.containing(file.path) is not None:
+        if not file.is_changed or databases.owns(file.path):
             return file
         parent, _, name = file.path.rpartition("/")
         try:

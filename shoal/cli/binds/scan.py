@@ -27,7 +27,7 @@ from shoal.model.apps.files.project_binds import (
 )
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import first_names
-from shoal.model.volumes.database_files import Databases, is_single_file_database
+from shoal.model.volumes.database_files import Databases
 
 MAX_ENTRIES = 2_000_000
 _MAX_DEPTH = 198
@@ -183,11 +183,7 @@ def _follow(scan: Scan, stop: threading.Event) -> None:
 
 def _outside_databases(names: Iterable[str], known: Collection[str]) -> set[str]:
     databases = Databases(known, is_cautious=True)
-    return {
-        name
-        for name in names
-        if databases.containing(name) is None and not is_single_file_database(name)
-    }
+    return {name for name in names if not databases.owns(name)}
 
 
 def _note_left_edits(scan: Scan) -> None:

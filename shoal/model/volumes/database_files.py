@@ -30,10 +30,6 @@ def with_journals(path: str) -> Iterator[str]:
     yield from (main + suffix for suffix in _JOURNALS)
 
 
-def is_single_file_database(path: str) -> bool:
-    return main_file(path).endswith(SINGLE_FILE_SUFFIXES)
-
-
 class Databases:
     """Finds the databases in a set of paths, identified by directory or main file.
 
@@ -51,6 +47,12 @@ class Databases:
         }
         self._files = {main for path in paths if (main := main_file(path)) != path}
         self._suffixes = _SUFFIXES if is_cautious else ()
+
+    def owns(self, path: str) -> bool:
+        """Whether a path belongs to a database, or is named like a single-file database."""
+        return self.containing(path) is not None or main_file(path).endswith(
+            SINGLE_FILE_SUFFIXES
+        )
 
     def containing(self, path: str) -> str | None:
         """Return the outermost database that a path belongs to."""
