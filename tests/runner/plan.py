@@ -88,11 +88,11 @@ def _in_spare_time(step: Step) -> Step:
     return replace(step, in_background=True, has_low_priority=True)
 
 
+_TYPES = Step("static", "types", ("mypy",))
 STATIC = (
     Step("static", "format", ("ruff", "format", "--check", ".")),
     Step("static", "lint", ("ruff", "check", ".")),
-    # Not in spare time: mypy gives its workers only 3 s to start.
-    Step("static", "types", ("mypy", "--num-workers=auto")),
+    replace(_TYPES, command=("mypy", "--num-workers=auto")),
     Step("static", "names in tests", ("ty", "check")),
     Step("static", "imports", ("lint-imports",)),
 )
@@ -163,7 +163,9 @@ def short_tier() -> list[Step]:
 
 def rest_tier(*, full: bool = False) -> list[Step]:
     """Return the static checks, and the tests of CI that the short tier lacks."""
-    steps = [*STATIC, _OTHER_UNITS]
+    # In spare time mypy cannot have workers, because it gives them only 3 s to start.
+    static = (_TYPES if step.title == _TYPES.title else step for step in STATIC)
+    steps = [*map(_in_spare_time, static), _OTHER_UNITS]
     for step in _CI:
         if step.part == "simulation":
             steps.append(_in_spare_time(_ARCHITECTURE))
