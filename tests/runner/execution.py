@@ -2,10 +2,13 @@
 
 import os
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
+import tempfile
 import time
+import zlib
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
@@ -14,6 +17,7 @@ from typing import TextIO
 
 import pytest
 
+from tests.polling import eventually
 from tests.runner.plan import Step
 from tests.runner.results import Result
 
@@ -24,13 +28,13 @@ def run_steps(steps: Sequence[Step], reports: Path, output: TextIO) -> list[Resu
     """Run the steps. pytest's JUnit reports, with the time of each test, stay in `reports`."""
     reports.mkdir(parents=True, exist_ok=True)
     runs: list[_Run] = []
-    with ThreadPoolExecutor() as waiters:
+    with ThreadPoolExecutor(max_workers=2 * len(steps) + 1) as threads:
         try:
             for step in steps:
                 for earlier in runs:
                     if step.runs_alone and not earlier.step.has_low_priority:
                         earlier.finish()
-                runs.append(run := _Run(step, reports, output, waiters))
+                runs.append(run := _Run(step, reports, output, threads))
                 if not step.in_background:
                     run.finish()
             for run in runs:
@@ -45,23 +49,29 @@ class _Run:
     """A started step. The output of a background step is shown when it has ended."""
 
     def __init__(
-        self, step: Step, reports: Path, output: TextIO, waiters: ThreadPoolExecutor
+        self, step: Step, reports: Path, output: TextIO, threads: ThreadPoolExecutor
     ) -> None:
-        self.step, self._output = step, output
+        self.step, self._output, self._threads = step, output, threads
         self._report = reports / f"{step.title.replace(' ', '-')}.xml"
         self._report.unlink(missing_ok=True)
         self._log = self._report.with_suffix(".log")
         self._has_unshown_log = step.in_background
         where = f", in the background ({self._log})" if step.in_background else ""
         print(f"\n=== {step.title}{where}: {shlex.join(step.words())}", file=output, flush=True)
+        self._temporary = _temporary_directory(self._report)
+        options = [f"--junitxml={self._report}"]
+        if not any(word.startswith("--basetemp") for word in step.command):
+            options.append(f"--basetemp={self._temporary}")
         with self._log.open("w") if step.in_background else nullcontext() as log:
-            self._process = _start(step.refined([f"--junitxml={self._report}"]).words(), log)
+            self._process = _start(step.refined(options).words(), log)
         if step.has_low_priority:
             _lower_priority(self._process.pid)
-        self._seconds = waiters.submit(self._wait, time.monotonic())
+        self._seconds = threads.submit(self._wait, time.monotonic())
 
     def _wait(self, began: float) -> float:
-        self._process.wait()
+        if self._process.wait() == 0:
+            with suppress(RuntimeError):  # the run is interrupted
+                self._threads.submit(shutil.rmtree, self._temporary, ignore_errors=True)
         return time.monotonic() - began
 
     def finish(self) -> None:
@@ -89,6 +99,16 @@ class _Run:
         return result
 
 
+def _temporary_directory(report: Path) -> Path:
+    """Return a step's own place for `tmp_path`, which pytest empties at the step's next run.
+
+    In its usual place, pytest ends each run by deleting the files of an earlier one. That can
+    take over a minute on a disk that discards freed blocks. Here the next step does not wait.
+    """
+    key = zlib.crc32(os.fsencode(f"{os.getuid()} {report.resolve()}"))
+    return Path(tempfile.gettempdir(), f"pytest-step-{key:08x}")  # short, for sockets in it
+
+
 def _start(command: list[str], log: TextIO | None) -> subprocess.Popen[bytes]:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     # The simulation's traces are compared under this hash seed.
@@ -103,4 +123,5 @@ def _lower_priority(session: int) -> None:
     os.setpriority(os.PRIO_PGRP, session, _LOWEST_PRIORITY)
     # A kernel with autogroups shares the processors among sessions first.
     if (group := Path(f"/proc/{session}/autogroup")).exists():
-        group.write_text(str(_LOWEST_PRIORITY))
+        # Unless root asks, it accepts only ten changes in a second.
+        eventually(lambda: group.write_text(str(_LOWEST_PRIORITY)), ignoring=BlockingIOError)

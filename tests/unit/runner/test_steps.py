@@ -1,6 +1,7 @@
 """The runner and the seeds plugin, with a real pytest on a small project."""
 
 import os
+import tempfile
 from io import StringIO
 from pathlib import Path
 
@@ -78,6 +79,15 @@ def test_step_that_runs_alone_awaits_all_background_steps_but_those_of_low_prior
     assert [result.code for result in results] == [3, 0, 0, 0]
     assert output.getvalue().count("=== reader has ended\none\n") == 1
     assert "=== idler has ended\ntwo\n19\n" in output.getvalue()
+
+
+def test_temporary_files_stay_only_until_their_step_passes(run, tmp_path, monkeypatch):
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
+    source = "def test_a(tmp_path): (tmp_path / 'evidence').touch(); assert {}"
+    assert run(source.format(False)).failures
+    assert list(tmp_path.glob("pytest-step-*/test_a0/evidence"))
+    assert run(source.format(True)).passed == 1
+    assert not list(tmp_path.glob("pytest-step-*"))
 
 
 def test_one_junit_report_has_the_tests_of_all_steps(run):
