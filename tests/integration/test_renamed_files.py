@@ -234,6 +234,32 @@ async def test_frozen_directory_that_is_renamed_itself_keeps_its_files(store: St
     assert (read.doubt, store.saved) == ("", ["a/0", "z/1"])
 
 
+async def test_directory_that_moves_while_it_is_frozen_gives_no_doubt(
+    store, monkeypatch
+) -> None:
+    """The view shows it in `z`, but its own entries were listed under its earlier path."""
+    list_directory = partial_copy.PartialCopy._copy_directory
+    store.write("a/mail/inner/file")
+
+    def change() -> None:
+        store.move("z/1", "a/1")
+        store.write("a/mail/new")
+        for name in ("z/2", "z/3", "z/4"):  # larger directories are listed later
+            store.write(name)
+
+    def list_and_move(copy, parent: str, *arguments):
+        listing = list_directory(copy, parent, *arguments)
+        if parent == "a/mail":
+            store.move("a/mail", "z/mail")
+        return listing
+
+    await store.read(change)
+    monkeypatch.setattr(partial_copy, "_LISTINGS", 1)
+    monkeypatch.setattr(partial_copy.PartialCopy, "_copy_directory", list_and_move)
+    read = await store.read(after=lambda: store.move("z/mail", "a/mail"))
+    assert (read.doubt, "a/mail/inner/file" in store.saved) == ("", True)
+
+
 async def test_volume_is_read_in_place_if_the_disk_has_no_room_to_freeze(store, monkeypatch):
     def fail(_) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

@@ -182,7 +182,19 @@ class PartialCopy:
         return name in listing.others if listing.metadata else name not in listing.copied
 
     def shown_paths(self) -> dict[int, str]:
-        """Return the path in the view of each entry of the last pass, by its `file_id`."""
+        """Return the path in the view of each entry of the last pass, by its `file_id`.
+
+        A frozen directory that has moved during that pass is shown where its parent has it.
+        """
+        shown, frozen = self._listed_paths(), self._frozen_listings
+        for parent in sorted(frozen, key=lambda path: path.count("/")):
+            metadata = frozen[parent].metadata
+            if metadata and (place := shown.get(file_id(metadata.status), parent)) != parent:
+                for name, status in frozen[parent].others.items():
+                    shown[file_id(status)] = os.path.join(place, name)
+        return shown
+
+    def _listed_paths(self) -> dict[int, str]:
         shown = {}
         for parent, listing in (self._listings | self._frozen_listings).items():
             copied = {name: file.status for name, file in listing.copied.items()}
@@ -201,7 +213,7 @@ class PartialCopy:
                 if (listing := self._copy_directory(parent, directory, room)).metadata:
                     self._frozen_listings[parent] = listing
                     room -= len(listing.others)
-        shown = self.shown_paths()
+        shown = self._listed_paths()
         for parent, listing in self._frozen_listings.items():
             for name, status in list(listing.others.items()):
                 is_single = status.st_nlink == 1 or stat.S_ISDIR(status.st_mode)
