@@ -12,9 +12,9 @@ from contextlib import ExitStack
 import pytest
 
 from shoal.model.api.routes import shoal_routes
-from tests.e2e.mesh_cluster import running_mesh
+from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.mesh_network import closed_udp_port, nft
-from tests.e2e.ssh_hosts import PASSWORD, needs_ssh_hosts, ssh_hosts
+from tests.e2e.ssh_hosts import PASSWORD, Laptop, needs_ssh_hosts, ssh_hosts
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.slow, needs_ssh_hosts, pytest.mark.timeout(900)]
@@ -72,7 +72,7 @@ def at_stage(stage):
 
 
 @pytest.fixture
-def hosts(shared, request):
+def hosts(shared, request) -> MeshCluster:
     """Return the hosts at the stage that `at_stage` names, or else as they are."""
     if hasattr(request, "param"):
         shared.reach(request.param)
@@ -82,7 +82,7 @@ def hosts(shared, request):
 
 
 @pytest.fixture
-def laptop(shared, hosts):
+def laptop(shared, hosts) -> Laptop:
     return shared.laptop
 
 
