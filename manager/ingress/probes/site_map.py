@@ -12,8 +12,8 @@ from manager.ingress.middlewares_and_services import Definitions, uses_of
 from manager.ingress.protection import Part, Protection, Unclear
 from manager.state.serving import gets_requests
 from manager.state.view import View
-from shoal.model.apps.versions import app_of
-from shoal.model.ingress.routes import HTTP, NO_SERVICE, Router, Routes, routes_of
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
+from shoal.model.ingress.routes import HTTP, NO_SERVICE, Router, Routes, route_labels
 from shoal.model.ingress.traefik_options import ALLOW_LISTS, Options
 from shoal.model.objects import Service
 
@@ -58,7 +58,7 @@ class SiteMap:
         """Whether a response is one with which the URL's route keeps a visitor out."""
         if not HTTPStatus.BAD_REQUEST <= status < HTTPStatus.INTERNAL_SERVER_ERROR:
             return False
-        return any(self._refuses(route, status, body) for route in self._routes_to(url))
+        return any(self._refuses(part, status, body) for _, part in self._routes_to(url))
 
     def _may_reach_another_app(self, url: URL) -> bool:
         """Apps can share a domain. The own route must be the more specific one."""
@@ -82,22 +82,36 @@ class SiteMap:
         tasks = self._view.tasks_of_service(service.id)
         return any(gets_requests(self._view, task) for task in tasks)
 
-    def _refuses(self, route: _Route, status: int, body: bytes) -> bool:
-        service, part = route
+    def _refuses(self, part: Part, status: int, body: bytes) -> bool:
         if part.router.backend == NO_SERVICE:
             return status == HTTPStatus.IM_A_TEAPOT
         try:
             chain = [options for _, options in self._http.expanded(part.middlewares)]
         except ValueError:  # the ingress has closed the route, and reports that
             return False
-        if status == HTTPStatus.FORBIDDEN and any("forwardAuth" in o for o in chain):
-            # It looks like the program's own. Only a change of the routes explains a new one.
-            earlier = service.previous_spec
-            if earlier is None or routes_of(earlier) != routes_of(service.spec):
-                return True
+        # This one looks like the program's own. Only a change of the routes explains a new one.
+        has_login = any("forwardAuth" in options for options in chain)
+        if status == HTTPStatus.FORBIDDEN and has_login and self._has_new_routes():
+            return True
         has_error_page = any("errors" in options for options in chain)
         is_traefiks = has_error_page or body == _PHRASES.get(status, b"")
         return any(status in _refusals(o, has_traefiks_body=is_traefiks) for o in chain)
+
+    def _has_new_routes(self) -> bool:
+        """Whether the app's routes differ from those of its last deployed version.
+
+        Another service may define the login, and a deploy that has failed may have added it.
+        """
+        app = app_of(self._service.spec.labels)
+        versions = self._view.all_keyed(AppVersion, app) if app else ()
+        deployed = (version for version in versions if version.state is VersionState.DEPLOYED)
+        last = max(deployed, key=lambda version: version.number, default=None)
+        return last is None or any(
+            (earlier := last.services.get(service.spec.name)) is None
+            or route_labels(earlier) != route_labels(service.spec)
+            for service, _ in self._routed
+            if self._is_own(service)
+        )
 
     def _routes_to(self, url: URL) -> list[_Route]:
         """Return the routes with the longest path that matches."""

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.ingress.probes.service_probes import ProbeTarget, probe
 from manager.ingress.probes.site_map import SiteMap
 from shoal.model.api.apps.probes import Probe
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.ingress.answers import REDIRECT_LOOP
 from tests.integration.ingress.test_canary_routes import Site, routed
 from tests.integration.ingress.test_traefik import USERS, Traefik, started
@@ -134,21 +135,39 @@ async def test_check_follows_no_redirect_that_another_app_would_get(
     assert [path for _, path in site.received if path == "/admin"] == []
 
 
-@pytest.mark.parametrize(("had_login", "is_refused"), [(True, False), (False, True)])
-async def test_403_behind_forward_auth_is_a_refusal_only_if_the_routes_are_new(
-    site, had_login, is_refused
-):
+@pytest.mark.parametrize("new_in", ["", "shop_web", "shop_auth"])
+async def test_403_behind_forward_auth_is_a_refusal_only_if_the_routes_are_new(site, new_in):
+    """A deploy that has failed has added the login, so the last update changed no route."""
     site.pages = {"/": 403, "/verify": 200}
-    site.add("shop_auth", "auth.test")
-    labels = {
-        "routers.web.middlewares": "sso",
-        "middlewares.sso.forwardauth.address": f"http://shop_auth:{site.port}/verify",
+    login = {"middlewares.sso.forwardauth.address": f"http://shop_auth:{site.port}/verify"}
+    added = [
+        site.add("shop_auth", "auth.test", labels=login),
+        site.add("shop_web", "a.test", (OLD,), {"routers.web.middlewares": "sso"}),
+    ]
+    for service in added:
+        site.apps.view.put(replace(service, previous_spec=service.spec))
+    specs = {service.spec.name: service.spec for service in added}
+    earlier = {
+        name: replace(spec, labels={k: v for k, v in spec.labels.items() if "middle" not in k})
+        for name, spec in specs.items()
+        if name == new_in
     }
-    earlier = site.add("shop_web", "a.test", (OLD,), labels if had_login else {}).spec
-    service = replace(site.add("shop_web", "a.test", (OLD,), labels), previous_spec=earlier)
-    site.apps.view.put(service)
+    for number, state in enumerate((VersionState.DEPLOYED, VersionState.FAILED), 1):
+        services = specs | earlier if number == 1 else specs
+        site.apps.view.put(
+            AppVersion(
+                id=AppVersion.id_for(f"shop/{number}"),
+                created_at=service.created_at,
+                updated_at=service.created_at,
+                app="shop",
+                number=number,
+                source="test",
+                state=state,
+                services=services,
+            )
+        )
     await site.load()
     port, map_of_site = site.traefik.ports["http"], SiteMap(site.apps.view, service)
     found = await probe(ProbeTarget("m1", "127.0.0.1", port, "http://a.test", site=map_of_site))
-    assert (found.status, found.is_refused) == (403, is_refused)
+    assert (found.status, found.is_refused) == (403, bool(new_in))
     assert ("a.test", "/") in site.received
