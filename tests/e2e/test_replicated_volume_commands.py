@@ -174,9 +174,9 @@ def test_stale_copy_is_used_only_when_promoted(shop: Shop) -> None:
     assert shop.run(second, DESCRIBE) == files
     assert "one copy only" in shop.shoal("volume", "ls")
     assert "in use by service shop_db" in shop.shoal("volume", "rm", "shop/data", status=1)
-    assert "removed volume shop_data on" in shop.shoal(
-        "app", "rm", "shop", "--volumes", "--yes"
-    )
+    said = shop.shoal("app", "rm", "shop", "--volumes", "--yes", status=1)
+    assert "removed volume shop_data on" in said
+    assert f"db may still run on {first}" in said
     assert shop.images(first)
     shop.cluster.sandbox("start", first)
     eventually(lambda: shop.images(first) + shop.images(second), lambda left: not left, 180)

@@ -20,7 +20,7 @@ from manager.apps.history.versions import stored_versions
 from manager.apps.intents.selection import dependencies
 from manager.apps.networks.shared_networks import lost_peer_warnings
 from manager.apps.services.service_risks import stop_risks
-from manager.apps.verdict.waits import wait_for_stop
+from manager.apps.verdict.waits import unconfirmed_stop, wait_for_stop
 from manager.apps.volumes.bind_volumes import known_volumes
 from manager.apps.volumes.volume_removal import (
     AppVolumes,
@@ -50,7 +50,7 @@ from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import Conflict, NotFound
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.ids import ServiceID
-from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.objects import Config, Network, Secret, Service, Task
 from shoal.model.rollouts import CommandKind
 from shoal.model.services.dockerenv import AppDockerenv
 
@@ -218,7 +218,8 @@ class AppRemover:
             if removal.volumes:
                 detail = ", ".join(removal.volumes)
                 await operations.writer.record("app", "remove volumes", self._app, detail)
-        return replace(removal, is_stopping=not has_stopped)
+        missed = unconfirmed_stop(self._memory, _tasks_of(self._memory, self._app))
+        return replace(removal, is_stopping=bool(missed) or not has_stopped, unconfirmed=missed)
 
     def _clients(self) -> list[str]:
         """Return the services to stop first, so that they still reach their dependencies.
@@ -276,11 +277,16 @@ class AppRemover:
 
 def removal_wait(view: View, app: str) -> RemovalWait:
     """Return what keeps the app's tasks from stopping, also after its services are gone."""
-    own = (task for task in view.tasks() if app_of(task.service_spec.labels) == app)
-    tasks = [task for task in own if stopping(task) and not unreachable(view, task)]
+    tasks = [
+        task for task in _tasks_of(view, app) if stopping(task) and not unreachable(view, task)
+    ]
     names = first_names(sorted({short_name(task.service_spec) for task in tasks}), _NAMED)
     reason, advice = wait_for_stop(view, tasks)
     return RemovalWait(reason=reason and f"{names}: {reason}", advice=advice)
+
+
+def _tasks_of(view: View, app: str) -> Iterator[Task]:
+    return (task for task in view.tasks() if app_of(task.service_spec.labels) == app)
 
 
 def _not_found(view: View, app: str) -> NotFound:

@@ -12,11 +12,10 @@ from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.rollout.lifecycle.ownership import Ownership, new_command, taken_over
 from manager.apps.rollout.reporting.progress import Send
 from manager.apps.rollout.service_stops import has_stopped, stopping
-from manager.apps.verdict.waits import QUIET, wait_for_stop
+from manager.apps.verdict.waits import QUIET, unconfirmed_stop, wait_for_stop
 from manager.cluster_objects.operations import ClusterOperations
 from manager.cluster_objects.wait_until import wait_until
 from manager.orchestration.services.cron_jobs import run_start
-from manager.orchestration.tasks.slots import unreachable
 from manager.state.app_policies.restores import running_restore
 from manager.state.kept_networks import is_kept_in_vain
 from manager.state.keyed_changes import delete
@@ -98,8 +97,9 @@ class Stop:
             error = taken_over(lost)
         if self._late and not error:
             error = f"tasks of {first_names(self._late, _NAMED)} are still stopping"
-        if not error and self._kind is CommandKind.STOP:  # a removal does not wait for a node
-            error = self._why_unconfirmed()
+        if not error and self._kind is CommandKind.STOP:  # a removal reports that at its end
+            tasks = (task for s in own.values() for task in view.tasks_of_service(s.id))
+            error = unconfirmed_stop(view, tasks)
         for notice in self._notices():
             await send(DeployEvent.of(notice))
         summary = f"Stopped {self._subject}"
@@ -230,25 +230,6 @@ class Stop:
         return all(
             has_stopped(self._memory, task)
             for task in self._memory.tasks_of_service(self._services[name].id)
-        )
-
-    def _why_unconfirmed(self) -> str:
-        """Name the services that may still run where no agent answers; "" without any."""
-        view = self._memory
-        missed = {
-            (short_name(service.spec), node.name)
-            for service in self._services.values()
-            for task in view.tasks_of_service(service.id)
-            if not task.ended and task.node_id and unreachable(view, task)
-            if (node := view.node(task.node_id)) is not None
-        }
-        if not missed:
-            return ""
-        services, nodes = (sorted(set(names)) for names in zip(*missed, strict=True))
-        return (
-            f"{first_names(services, _NAMED)} may still run on {first_names(nodes, _NAMED)},"
-            " which Shoal cannot reach. The stop is stored, and a node carries it out when it"
-            f" returns. If a node is lost for good, run `shoal node rm {nodes[0]}`"
         )
 
     def _notices(self) -> Iterator[Note]:

@@ -19,6 +19,7 @@ from shoal.model.apps.first_starts import Migration
 from shoal.model.apps.one_shot import is_one_shot
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import is_job, job_schedule, runs_in_utc
+from shoal.model.formats.wording import first_names
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.services.lifecycle_hooks import POST_START
@@ -27,6 +28,7 @@ from shoal.model.stored_causes import Why, parse_cause
 
 QUIET = timedelta(seconds=5)
 """A shorter wait is usual, and gets no explanation beyond the state of its task."""
+_NAMED = 5
 _CORRECT = "you need not wait: deploy a correction, which replaces this change"
 
 
@@ -184,4 +186,23 @@ def advice_on_silence(name: str) -> str:
     return (
         f"service {name} runs, but does not answer as it should; the check keeps trying. If its"
         f" port, its listen address or this release is wrong, {_CORRECT}"
+    )
+
+
+def unconfirmed_stop(view: View, tasks: Iterable[Task]) -> str:
+    """Name the services that may still run where no agent answers; "" without any."""
+    missed = {
+        (short_name(task.service_spec), node.name)
+        for task in tasks
+        if not task.ended and task.node_id and unreachable(view, task)
+        if task.status.state >= TaskState.ASSIGNED
+        if (node := view.node(task.node_id)) is not None
+    }
+    if not missed:
+        return ""
+    services, nodes = (sorted(set(names)) for names in zip(*missed, strict=True))
+    return (
+        f"{first_names(services, _NAMED)} may still run on {first_names(nodes, _NAMED)}, which"
+        " Shoal cannot reach. A node stops these tasks when it returns. If it will not return,"
+        f" run `shoal node rm {quote(nodes[0])}`; the data in its volumes is then lost"
     )

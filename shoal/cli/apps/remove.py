@@ -21,7 +21,13 @@ from shoal.model.api.apps.deploys import AppRemoval, RemovalWait
 from shoal.model.api.apps.review_apps import ReviewStatus
 from shoal.model.api.routes.git_routes import REVIEW_LIST
 from shoal.model.api.routes.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVAL_WAIT, APP_REMOVE
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 from shoal.model.formats.wording import counted
 
 
@@ -58,6 +64,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     print(f"Removed app {app}:")
     for line in _summary(removal, "removed", "kept"):
         print(printable(line))
+    if removal.unconfirmed:
+        raise Unavailable(f"app {app} is removed, but {removal.unconfirmed}")
     if removal.is_stopping and removal.is_review:
         print(
             "The cluster is still deleting its data, and waits for nodes that are down."

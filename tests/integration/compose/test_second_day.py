@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+import re
 
 import pytest
 from msgspec.structs import replace
@@ -175,8 +176,10 @@ async def test_removal_waits_for_no_client_on_a_lost_node(app: SettingsApp):
     await asyncio.sleep(5)
     await cluster.manager.write(Update(replace(node, state=NodeState.DOWN)))
     async with asyncio.timeout(10):
-        await removal
+        result = await removal
     assert not cluster.images()
+    assert result.is_stopping
+    assert re.match(rf"(db and )?web may still run on {node.name},", result.unconfirmed)
 
 
 @with_app

@@ -350,6 +350,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         is_incomplete: a volume that should be deleted is left; a repeated request deletes it.
         is_stopping: some tasks were still stopping when the response was sent. Of a review app:
             the leader has not finished, as when a node is down.
+        unconfirmed: says which services may still run on nodes that do not respond.
         is_review: it is a review app, whose volumes always go with it.
         kept_reviews: the app's review apps, which stay.
         kept_others: its images, tokens, grants and backups, each with the way to delete it.
@@ -374,6 +375,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     outside_files: Mapping[str, str] = field(default_factory=dict)
     warnings: tuple[str, ...] = ()
     confirmations: tuple[str, ...] = ()
+    unconfirmed: str = ""
 
 
 class RemovalWait(SwarmJSON, frozen=True, kw_only=True):

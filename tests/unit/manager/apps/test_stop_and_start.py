@@ -2,6 +2,8 @@
 
 import asyncio
 from datetime import timedelta
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -16,6 +18,7 @@ from manager.cluster_objects.services import ServiceUpdate
 from manager.monitoring.problems.service_state import standing_of
 from manager.state.app_policies.dependencies import stored_dependencies
 from manager.store.read_barrier import NO_LEADER
+from shoal.cli.apps import remove
 from shoal.model.api.apps.canaries import CanaryOptions
 from shoal.model.api.apps.lifecycle import ScaleRequest
 from shoal.model.apps.lifecycle import ServiceStop
@@ -330,8 +333,7 @@ async def test_new_migration_job_stays_protected_after_its_deploy_has_timed_out(
     assert "may be importing or migrating" in risk.message
 
 
-@simulated
-async def test_stop_fails_while_a_task_may_run_on_a_lost_node(cluster):
+async def lose_the_node_of_web(cluster):
     on_w1 = {"placement": {"constraints": ["node.hostname==w1"]}}
     await cluster.deploy(project(db="db", web={**after("web", "db"), "deploy": on_w1}))
     node = next(node for node in cluster.memory.nodes() if node.hostname == "w1")
@@ -343,6 +345,28 @@ async def test_stop_fails_while_a_task_may_run_on_a_lost_node(cluster):
 
     cluster.report = report_unless_lost
     await cluster.manager.write(Update(replace(node, state=NodeState.DOWN)))
+    return node
+
+
+@simulated
+async def test_rm_removes_the_app_but_fails_while_a_task_may_run_on_a_lost_node(cluster):
+    await lose_the_node_of_web(cluster)
+    client = SimpleNamespace(
+        get=lambda *_, **__: cluster.remover.plan(),
+        call=lambda *_, **__: cluster.remover.remove(),
+    )
+    arguments = SimpleNamespace(volumes=False, yes=True)
+    with (
+        patch.object(remove, "_app_to_remove", return_value=APP),
+        pytest.raises(Unavailable, match="app shop is removed, but web may still run on w1"),
+    ):
+        await remove._remove(client, arguments)
+    assert not cluster.images()
+
+
+@simulated
+async def test_stop_fails_while_a_task_may_run_on_a_lost_node(cluster):
+    node = await lose_the_node_of_web(cluster)
     for _ in range(2):
         verdict = await stop(cluster)
         assert not verdict.succeeded

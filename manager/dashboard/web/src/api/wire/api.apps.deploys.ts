@@ -18,6 +18,7 @@ export interface AppRemoval {
   OutsideFiles?: Record<string, string>;
   Warnings?: string[];
   Confirmations?: string[];
+  Unconfirmed?: string;
 }
 
 export interface DeployEvent {

@@ -10,9 +10,9 @@ import { link, navigate } from "@/router";
 import { ActionButton, Checkbox, Field, Loaded, Notice, textOf, withCode } from "@/ui";
 import { ConsentFields } from "@/views/spec/Risks";
 
-const removalWarnings = ({ IsIncomplete, IsStopping }: AppRemoval) => [
+const removalWarnings = ({ IsIncomplete, IsStopping, Unconfirmed }: AppRemoval) => [
   ...(IsIncomplete ? ["Not every volume could be deleted"] : []),
-  ...(IsStopping ? ["Some tasks have not stopped yet"] : []),
+  ...(IsStopping ? [Unconfirmed || "Some tasks have not stopped yet"] : []),
 ];
 
 export function RemoveApp({ name }: { name: string }) {
