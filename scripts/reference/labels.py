@@ -27,6 +27,7 @@ _UNLISTED = {
     *("io.shoal.bind.replaces", "io.shoal.file-modes", "io.shoal.options-changed"),
     *("io.shoal.programs", "io.shoal.added-domains", "io.shoal.ip-versions"),
     *("io.shoal.bind.follows", "io.shoal.bind.path"),
+    *("io.shoal.one-shot", "io.shoal.review-domain"),
     *("shoal.api-socket", "shoal.backup.loading"),
     # Not labels
     *("shoal.service", "shoal.change-id", "shoal.build-group"),

@@ -65,10 +65,6 @@ FILES_UPLOAD = Route(
     "POST", "/shoal/v1/files", DEPLOYER, audit="files upload", scope=Scope.HANDLER
 )
 """Upload project files."""
-SERVICE_PROBE = Route(
-    "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
-)
-"""Probe URLs and ports."""
 
 # Outdated images
 OUTDATED_LIST = Route(
@@ -121,10 +117,6 @@ APP_PREVIEW_VERSION = Route(
 """Preview a rollback."""
 APP_EDIT = Route("POST", "/shoal/v1/apps/{app}/edit", DEPLOYER, stream=True, feature="editor")
 """Deploy an edit."""
-APP_VERIFY = Route(
-    "POST", "/shoal/v1/apps/{app}/verify", DEPLOYER, stream=True, feature="editor"
-)
-"""Verify the rollout."""
 APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER, feature="editor")
 """Preview a new app."""
 APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, feature="editor")
@@ -182,15 +174,6 @@ SERVICE_PREVIEW_VERSION = Route(
     scope=Scope.SERVICE,
 )
 """Preview a rollback."""
-SERVICE_VERIFY = Route(
-    "POST",
-    "/shoal/v1/services/{id}/verify",
-    DEPLOYER,
-    stream=True,
-    feature="editor",
-    scope=Scope.SERVICE,
-)
-"""Verify the update; with `restored=1`, the start on a restored volume."""
 SERVICE_RISKS = Route(
     "GET",
     "/shoal/v1/services/{id}/risks",
@@ -623,10 +606,27 @@ DASHBOARD_ENABLE = Route("POST", "/shoal/v1/dashboard", ADMIN)
 """Enable the dashboard; get a sign-in link."""
 DASHBOARD_DISABLE = Route("DELETE", "/shoal/v1/dashboard", ADMIN)
 """Disable the dashboard."""
-DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=True)
-"""Tunnel to the dashboard."""
 
 # Internal; steps of other commands
+APP_VERIFY = Route(
+    "POST", "/shoal/v1/apps/{app}/verify", DEPLOYER, stream=True, feature="editor"
+)
+"""Verify the rollout."""
+SERVICE_VERIFY = Route(
+    "POST",
+    "/shoal/v1/services/{id}/verify",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+    scope=Scope.SERVICE,
+)
+"""Verify the update; with `restored=1`, the start on a restored volume."""
+SERVICE_PROBE = Route(
+    "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
+)
+"""Probe URLs and ports."""
+DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=True)
+"""Tunnel to the dashboard."""
 HOST_PACKAGE_LIST = Route("GET", "/shoal/v1/packages", ADMIN)
 """List this host's packages."""
 HOST_PACKAGE_DOWNLOAD = Route("GET", "/shoal/v1/packages/{kind}", ADMIN, stream=True)
