@@ -58,7 +58,10 @@ class Urgency:
         return has_fixed_address(spec) or bool(self._view.sidecars_of(spec.name))
 
     def _awaits_stop(self, task: Task) -> bool:
-        """Whether the task is held until a backend on all its networks stops."""
+        """Whether the task is held until a backend on all its networks stops.
+
+        The leader never starts it earlier, and that stop wakes all nodes on those networks.
+        """
         old = kept_predecessor(self._view, task)
         if old is None or task.desired_state is not TaskState.READY:
             return False
@@ -69,8 +72,6 @@ class Urgency:
         if after.ended or not after.wanted or before.status.state >= TaskState.RUNNING:
             return False
         if _placement(before) != _placement(after):
-            return False
-        if self._awaits_stop(before) and not self._awaits_stop(after):
             return False
         # The tasks of an app reach its starting tasks while none is serving.
         needed = TaskState.STARTING if app_of(after.service_spec.labels) else TaskState.RUNNING

@@ -40,14 +40,16 @@ TASKS = [TaskID(f"web{number}") for number in range(10)]
 SUCCESSOR = TaskID("successor")
 
 
-async def cluster(made: World, nodes: int = SMALL_CLUSTER + 1, app: str = "") -> Agent:
+async def cluster(
+    made: World, nodes: int = SMALL_CLUSTER + 1, app: str = "", ports=PORTS
+) -> Agent:
     """Assign `TASKS` to n1, and return the agent of n2, which has a client."""
     for number in range(1, nodes):  # the manager is a node too
         await made.add(Agent(f"n{number}", lambda: APPLY_SECONDS), "m1")
     await made.task("client", "n2", BACK)
-    web = service("web", BACK, ports=PORTS)
+    web = service("web", BACK, ports=ports)
     web = replace(web, spec=replace(web.spec, labels={APP_LABEL: app} if app else {}))
-    await made.commit(replace(web, endpoint=Endpoint(ports=PORTS)))
+    await made.commit(replace(web, endpoint=Endpoint(ports=ports)))
     await asyncio.sleep(10)
     await made.commit(
         *(
@@ -191,18 +193,16 @@ def knows_successor(agent: Agent) -> bool:
     return f"{BACK}/{SUCCESSOR}" in agent.assignments.endpoints
 
 
-@pytest.mark.parametrize("cause", ["stop", "crash", "early start"])
+@pytest.mark.parametrize("cause", ["stop", "crash"])
 async def test_held_successor_goes_out_with_the_change_that_lets_it_start(cause: str) -> None:
     async with world(8, 1) as made:
-        client = await cluster(made)
+        client = await cluster(made, ports=())  # a published port would wake every node anyway
         await add_successor(made, TaskState.RUNNING)
         assert not knows_successor(client)
         if cause == "stop":
             await made.desire(TASKS[0], TaskState.SHUTDOWN)
-        elif cause == "crash":
-            await report(made, TaskState.FAILED, TASKS[0])
         else:
-            await made.desire(SUCCESSOR, TaskState.RUNNING)
+            await report(made, TaskState.FAILED, TASKS[0])
         await asyncio.sleep(AT_ONCE)
         assert knows_successor(client)
 
