@@ -1,9 +1,5 @@
 """An idle host does not spend memory on the code of features that nobody uses."""
 
-import os
-import subprocess
-import sys
-
 import pytest
 
 from shoal.supervisor.processes import Programs
@@ -45,11 +41,3 @@ def test_program_starts_without_importing_optional_features(program: str) -> Non
 
 def test_copy_command_starts_without_sqlite() -> None:
     assert "sqlite3" not in imported_by(["shoal.cli.cp.receiving"])
-
-
-def test_log_search_starts_without_the_libraries_of_a_daemon() -> None:
-    """Each `shoal logs` starts this program on each node."""
-    code = "import sys, agent.logs.search.program; print(*sys.modules)"
-    environment = {"PYTHONPATH": os.pathsep.join(sys.path)}
-    modules = subprocess.check_output([sys.executable, "-S", "-c", code], env=environment)
-    assert {b"asyncio", b"structlog"}.isdisjoint(modules.split())

@@ -19,7 +19,11 @@ from agent.logs.search.messages import (
 from shoal.common.aio.child_processes import child_process
 from shoal.model.errors import Internal, InvalidArgument
 
-_PROGRAM = "agent.logs.search.program"
+COMMAND = (
+    *(sys.executable, "-P", "-S", "-X", "utf8", "-W", "ignore"),
+    *("-X", "lazy_imports=all"),  # its start is most of a short search's time
+    *("-m", "agent.logs.search.program"),
+)
 _PACKAGES = Path(__file__).parents[3]
 _READ_BYTES = 1 << 16
 
@@ -68,7 +72,7 @@ async def start_search(request: SearchRequest) -> AsyncIterator[RunningSearch]:
     """Run the search process for the duration of the block."""
     pipe = asyncio.subprocess.PIPE
     async with child_process(
-        *(sys.executable, "-P", "-S", "-X", "utf8", "-W", "ignore", "-m", _PROGRAM),
+        *COMMAND,
         env={"PYTHONPATH": os.pathsep.join((str(_PACKAGES), *filter(None, sys.path)))},
         stdin=pipe,
         stdout=pipe,

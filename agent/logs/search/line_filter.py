@@ -4,6 +4,7 @@ import re
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext
+from functools import cached_property
 
 import msgspec
 
@@ -42,7 +43,10 @@ class LineFilter:
         self.limit = limit
         self.matches = _matcher(search)
         self.levels = LEVELS[LEVELS.index(search.level) :]
-        self.screen = LevelScreen(search.level)
+
+    @cached_property
+    def screen(self) -> LevelScreen:
+        return LevelScreen(self.search.level)
 
     @property
     def needs_neighbors(self) -> bool:

@@ -3,6 +3,7 @@
 A follower runs until its stdin closes, so it never outlives the agent.
 """
 
+import gc
 import os
 import re
 import resource
@@ -98,3 +99,4 @@ def _write(output: BinaryIO, pages: Iterable[LogPage]) -> None:
 
 if __name__ == "__main__":
     main()
+    gc.freeze()  # the response ends with this process, so it skips the last collection
