@@ -7,7 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.project_options import ProjectOptions
 
 
 def write_files(directory: Path, files: Mapping[str, str | bytes]) -> None:

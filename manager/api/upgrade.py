@@ -19,8 +19,9 @@ from shoal.model.api.routes import shoal_routes
 from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.nodes.cluster_format import CLUSTER_FORMAT, ClusterFormat
 from shoal.model.objects import Node, NodeSession
-from shoal.model.releases import CLUSTER_FORMAT, ClusterFormat, Format, NodeRelease
+from shoal.model.releases import Format, NodeRelease
 
 _ANSWER_SECONDS = 10.0
 

@@ -91,6 +91,7 @@ from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings
+from shoal.model.nodes.cluster_format import ClusterFormat
 from shoal.model.nodes.leader_losses import LeaderLosses
 from shoal.model.nodes.reboots import RebootSchedule, RollingReboot
 from shoal.model.objects import (
@@ -106,7 +107,6 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.problems.alerts import AlertSettings, AlertSilence
-from shoal.model.releases import ClusterFormat
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.rollouts import (

@@ -56,12 +56,12 @@ from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
+from shoal.model.nodes.cluster_format import ClusterFormat
 from shoal.model.nodes.public_addresses import NodeAddresses
 from shoal.model.nodes.reboots import RebootSchedule, RollingReboot
 from shoal.model.nodes.restarts import NodeRestart
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.problems.alerts import AlertChannel
-from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.rollouts import AppRollout
 from shoal.model.shutdowns import NodeShutdown

@@ -102,6 +102,7 @@ from shoal.model.ingress.handovers import AppRoutes
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
+from shoal.model.nodes.cluster_format import ClusterFormat
 from shoal.model.nodes.leader_losses import LeaderLosses
 from shoal.model.nodes.plugins import ClusterPlugin
 from shoal.model.nodes.public_addresses import NodeAddresses
@@ -116,7 +117,6 @@ from shoal.model.problems.alerts import (
     AlertTimers,
 )
 from shoal.model.problems.earlier_state import NodeAhead
-from shoal.model.releases import ClusterFormat
 from shoal.model.replication.history import ChosenCopy, NodeHistories
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication

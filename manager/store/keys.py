@@ -33,6 +33,7 @@ from datetime import UTC, datetime, timedelta
 
 from shoal.model.defaults import ingress_ports
 from shoal.model.mesh import MeshMember
+from shoal.model.nodes.cluster_format import ClusterFormat
 from shoal.model.objects import (
     Cluster,
     Config,
@@ -45,7 +46,6 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
-from shoal.model.releases import ClusterFormat
 from shoal.model.spec.network import HOST_NETWORK
 
 ROOT = "shoal/"

@@ -24,6 +24,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
 from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import NodeID, ServiceID
+from shoal.model.nodes.cluster_format import CLUSTER_FORMAT, ClusterFormat
 from shoal.model.objects import (
     Applied,
     Cluster,
@@ -41,7 +42,7 @@ from shoal.model.objects import (
     TaskStatus,
 )
 from shoal.model.problems.store_usage import StoreUsage
-from shoal.model.releases import CLUSTER_FORMAT, ClusterFormat, Format
+from shoal.model.releases import Format
 from shoal.model.spec.service import ServiceSpec
 
 _OBJECT_TYPES: dict[str, type[Object]] = {

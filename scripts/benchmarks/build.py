@@ -52,7 +52,7 @@ from shoal.cli.apps.deploy.build_inputs import recording_inputs
 from shoal.cli.build.services import build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 
 PARTS = ("generated", "node")
 _PLACES = (str(ROOT / ".venv/tools/bin"), "/usr/libexec/docker/cli-plugins")

@@ -10,8 +10,8 @@ from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.confirmation import add_yes_argument, confirm, controlling_terminal, has_terminal
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import ApiVersions
 from shoal.model.api.routes.shoal_routes import API_VERSIONS
+from shoal.model.api.routes.versions import ApiVersions
 from shoal.model.apps.consent import needs_consent
 from shoal.model.apps.risks import BACKUP_FAILED, MAX_CONFIRMATIONS, RiskKind, RiskyChange
 from shoal.model.errors import ClusterError, ErrorCode, FailedPrecondition, InvalidArgument

@@ -6,16 +6,12 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from shoal.model.errors import FailedPrecondition, InvalidArgument
-from shoal.model.objects import KeyedObject
 
 STATE_FORMAT = 1
 """The newest format of stored records that this version reads."""
 
 OLDEST_VERSION = "0.8.0"
 """The oldest version that runs beside this one. The data of every earlier version opens."""
-
-CLUSTER_FORMAT = "cluster"
-"""The key of the single `ClusterFormat` record."""
 
 
 class Release(Struct, frozen=True):
@@ -48,15 +44,6 @@ class Format(Struct, frozen=True):
     def reads(self, other: Format) -> bool:
         """Whether software that supports this format can open data of the other."""
         return self.state >= other.state and (not self.etcd or self.etcd >= other.etcd)
-
-
-class ClusterFormat(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """The format to which the cluster was upgraded; absent before the first format upgrade."""
-
-    table = "format"
-    format: Format = Format()
-    # COMPAT(stored 0.7): Earlier versions wrote this text, which nothing reads.
-    rotation: str = ""
 
 
 class MemberFormat(Struct, frozen=True, kw_only=True):

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 
 from shoal.model.api.host_problems import HostProblem
-from shoal.model.nodes.plugins import NOTE
+from shoal.model.nodes.notes import NOTE
 from shoal.model.objects import Node
 
 OF_STORE = "store/"

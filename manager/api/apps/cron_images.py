@@ -8,7 +8,8 @@ from manager.images.hosts import cron_jobs
 from manager.images.ready_images import pull_for
 from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.stalls import awake_timeout
-from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress
+from shoal.model.api.apps.deploys import DeployEvent, Progress
+from shoal.model.api.routes.route import KEEP_ALIVE_SECONDS
 from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
 from shoal.model.defaults import image_of

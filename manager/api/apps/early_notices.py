@@ -3,7 +3,8 @@
 from aiohttp import web
 
 from shoal.common.engine_http.call import Call, Stream
-from shoal.model.api.apps.deploys import AppStatus, DeployEvent, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Verdict
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.apps.warnings import ChangeWarning
 from shoal.model.errors import ClusterError, Unavailable
 

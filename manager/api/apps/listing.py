@@ -15,8 +15,9 @@ from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_sees, current_caller
 from shoal.common.engine_http.router import handles
-from shoal.model.api.apps.deploys import API_VERSION, ApiVersions, AppStatus
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.api.routes import shoal_routes
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.git.reviews import ReviewApp
 

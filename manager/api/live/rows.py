@@ -12,7 +12,7 @@ from manager.reboots.requests import why_needed
 from manager.reboots.status import is_away, is_queued, reboot_state
 from manager.state.serving import is_down, shown_desired_state
 from manager.state.view import View, contact_address_of, is_lost, public_addresses_of
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.apps.lifecycle import is_temporary

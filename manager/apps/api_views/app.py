@@ -35,8 +35,8 @@ from manager.state.view import (
     is_stopped,
     public_addresses_of,
 )
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
 from shoal.model.api.apps.review_apps import ReviewStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.one_shot import BECAME_JOB, is_one_shot
 from shoal.model.apps.spec_journal import Outcome

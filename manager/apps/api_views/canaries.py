@@ -15,13 +15,8 @@ from shoal.model.access.audit import Caller
 from shoal.model.api.apps.canaries import CanaryStatus
 from shoal.model.api.routes.route import VIEWER
 from shoal.model.apps.versions import short_name
-from shoal.model.canary.records import (
-    PREVIEW_PARAMETER,
-    Canary,
-    CanaryMode,
-    CanaryPhase,
-    RequestCounts,
-)
+from shoal.model.canary.records import PREVIEW_PARAMETER, Canary, CanaryMode, CanaryPhase
+from shoal.model.canary.request_counts import RequestCounts
 from shoal.model.defaults import image_of
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service

@@ -14,7 +14,8 @@ from manager.apps.rollout.reporting.progress import Send
 from manager.cluster_objects.operations import ClusterOperations
 from shoal.common.clock import Clock
 from shoal.common.deploy_checks.verification import verify
-from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, Verdict
+from shoal.model.api.apps.deploys import HistoryEntry, Verdict
+from shoal.model.api.apps.status import AppStatus
 
 
 class RequestCheck(LocalCluster):

@@ -25,8 +25,8 @@ from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import current_caller
-from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
 from shoal.model.api.apps.lifecycle import CopyRequest, RunEvent, RunRequest
+from shoal.model.api.routes.route import KEEP_ALIVE_SECONDS
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Create, Delete, Group, Update

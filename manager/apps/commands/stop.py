@@ -24,7 +24,8 @@ from manager.state.stop_times import stop_limit
 from manager.state.view import is_stopped
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
-from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Progress, Verdict
+from shoal.model.api.routes.route import KEEP_ALIVE_SECONDS
 from shoal.model.apps.change_order import KeptNetworks
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name

@@ -4,8 +4,8 @@ from manager.cluster_objects.lookup import find_service
 from manager.cluster_objects.operations import ClusterOperations
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.apps.deploys import ServiceStatus
 from shoal.model.api.apps.probes import Probe
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.errors import PermissionDenied
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus

@@ -40,8 +40,9 @@ from shoal.common.deploy_checks.verification import (
     prepare_routing,
     unchecked_summary,
 )
-from shoal.model.api.apps.deploys import Progress, ServiceFailure, ServiceStatus
+from shoal.model.api.apps.deploys import Progress, ServiceFailure
 from shoal.model.api.apps.probes import Probe
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.apps.versions import SHOAL_DOMAIN, short_name
 from shoal.model.apps.warnings import ChangeWarning, Note, warnings_among
 from shoal.model.defaults import ingress_ports

@@ -21,13 +21,8 @@ from manager.orchestration.canary_analysis.wording import (
     with_silent_nodes,
     with_way_to_accept,
 )
-from shoal.model.canary.records import (
-    Canary,
-    CanaryMode,
-    CanaryPhase,
-    CanaryResult,
-    RequestCounts,
-)
+from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
+from shoal.model.canary.request_counts import RequestCounts
 from shoal.model.canary.settings import CanarySettings, Judged
 from shoal.model.traffic import Sides, Totals
 

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from shoal.cli.client.api import Client
-from shoal.model.api.apps.deploys import AppStatus
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.errors import InvalidArgument
 lazy from shoal.cli.compose.project_name import project_name

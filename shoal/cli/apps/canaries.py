@@ -6,11 +6,10 @@ from shoal.cli.client.api import Client
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps.canaries import CanaryStatus
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.api.routes.shoal_routes import CANARY_LIST
-from shoal.model.canary.records import CanaryMode, CanaryPhase, RequestCounts
-
-FAILED_PHASES = (CanaryPhase.ROLLED_BACK, CanaryPhase.ABORTED)
+from shoal.model.canary.records import CanaryMode, CanaryPhase
+from shoal.model.canary.request_counts import RequestCounts
 
 
 async def print_running_canaries(

@@ -9,7 +9,8 @@ from msgspec import Struct
 from shoal.cli.apps.json_outcome import SIGNALED, add_json_outcome, note_interruption
 from shoal.cli.tables import print_json
 from shoal.model.api.apps.canaries import CanaryStatus
-from shoal.model.api.apps.deploys import AppStatus, Plan, ServiceFailure, Verdict
+from shoal.model.api.apps.deploys import Plan, ServiceFailure, Verdict
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.formats.json_names import docker_name
 
 _WRONG_USAGE = 2

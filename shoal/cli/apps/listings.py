@@ -5,7 +5,8 @@ from collections.abc import Callable, Iterable, Sequence
 from shoal.cli.apps.canaries import state_text
 from shoal.cli.apps.review_listing import lifetime
 from shoal.cli.tables import print_table
-from shoal.model.api.apps.deploys import AppStatus, Plan, PlannedChange, ServiceStatus
+from shoal.model.api.apps.deploys import Plan, PlannedChange
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.formats.wording import counted
 

@@ -11,7 +11,7 @@ from shoal.cli.browser import open_in_browser
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import set_action
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.defaults import protocol_of
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.json_names import SwarmJSON

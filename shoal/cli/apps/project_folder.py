@@ -8,8 +8,9 @@ from shoal.cli.client.api import Client
 from shoal.cli.compose.discovery import locate
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.local_files import LocalFiles
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
 from shoal.cli.compose.project_name import name_despite_errors
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.common.compose.file_reader import Files
 from shoal.common.masked_text import masking_errors
 from shoal.model.api.apps.settings import SettingsList

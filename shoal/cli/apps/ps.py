@@ -26,9 +26,8 @@ from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import JOB_STATES, AppStatus, ServiceStatus
+from shoal.model.api.apps.status import JOB_STATES, AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_LIST
-from shoal.model.autoscaling.records import KEPT_CHANGES
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import ago, first_names, utc_text
 
@@ -143,7 +142,7 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
     for service in target.services:
         if message := _message(service):
             print(printable(f"{service.name}: {message}"))
-    print_scaling(target.services, changes=KEPT_CHANGES)
+    print_scaling(target.services)
     app, _, part = name.partition("/")
     await print_last_rollout(client, app, part and target.services[0].name)
     await print_running_canaries(client, app, target.services)

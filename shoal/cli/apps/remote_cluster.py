@@ -1,9 +1,9 @@
 """Implements the cluster interface of `shoal.common.deploy_checks` over the API."""
 
-from shoal.cli.apps.targets import service_spec
 from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.cli.client.service_specs import service_spec
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.api.routes.shoal_routes import (
     CERTIFICATE_LIST,
     INGRESS_ENABLE,

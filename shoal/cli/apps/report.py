@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
+from shoal.cli.apps.canaries import print_hold, print_results
 from shoal.cli.apps.json_outcome import note_error
 from shoal.cli.apps.json_result import current_result
 from shoal.cli.apps.listings import print_services
@@ -20,10 +20,12 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.near_names import suggest_app
 from shoal.common.aio.concurrent import first_error
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import AppStatus, ServiceFailure, Verdict
+from shoal.model.api.apps.deploys import ServiceFailure, Verdict
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.api.routes.history_routes import SERVICE_OUTPUT
 from shoal.model.api.routes.route import Route
 from shoal.model.apps.warnings import ChangeWarning
+from shoal.model.canary.records import FAILED_PHASES
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.port_ranges import with_ranges
 

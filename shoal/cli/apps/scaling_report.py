@@ -4,12 +4,12 @@ from collections.abc import Iterable
 
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.formats.wording import ago
 
 
-def print_scaling(services: Iterable[ServiceStatus], *, changes: int) -> None:
-    """Print each autoscaled service's settings, and why it was scaled the last few times."""
+def print_scaling(services: Iterable[ServiceStatus], *, changes: int = 0) -> None:
+    """Print each autoscaled service's settings, and its last `changes`; 0 means all."""
     now = SystemClock().now()
     for service in services:
         if (scaling := service.scaling) is None:

@@ -15,7 +15,7 @@ from shoal.cli.client.host_info import swarm_state
 from shoal.cli.subcommands import set_action
 from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import AppStatus
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.api.host_problems import BOOTED_ALONE, advice_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.node_dependencies import NodeDependency

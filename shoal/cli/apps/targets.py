@@ -22,14 +22,12 @@ from shoal.cli.apps.app_selection import (
 )
 from shoal.cli.client.api import Client, Query
 from shoal.cli.client.near_names import suggest_app
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_INSPECT
 from shoal.model.apps.names import service_key, service_name
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import with_suggestion
-from shoal.model.spec.service import ServiceSpec
-from shoal.model.stack_labels import APP_LABEL
 from shoal.model.stored_causes import Why, parse_cause
 
 _LIVE, _UNWANTED = ("starting", "running"), ("shutdown", "remove")
@@ -63,11 +61,6 @@ class _Description(SwarmJSON, frozen=True, kw_only=True):
 class _Node(SwarmJSON, frozen=True, kw_only=True):
     id: str
     description: _Description = _Description()
-
-
-class _Service(SwarmJSON, frozen=True, kw_only=True):
-    id: str = ""
-    spec: ServiceSpec
 
 
 class Replica(Struct, frozen=True, kw_only=True):
@@ -109,30 +102,6 @@ def target_name(text: str) -> str:
 
 async def app_status(client: Client, app: str) -> AppStatus:
     return await client.get(APP_INSPECT.path(app=app), AppStatus)
-
-
-async def service_spec(client: Client, service: ServiceStatus) -> ServiceSpec:
-    return (await client.get(f"/services/{service.id}", _Service)).spec
-
-
-async def specs_by_id(client: Client, ids: Sequence[str]) -> dict[str, ServiceSpec]:
-    """Return the specs of those of the services that still exist."""
-    query = {"filters": json.dumps({"id": ids})}
-    listed = await client.get("/services", list[_Service], query=query) if ids else []
-    return {found.id: found.spec for found in listed if found.id in ids}
-
-
-def services_read(app: str) -> tuple[str, Query]:
-    """Return the path and the query of `service_specs`."""
-    return "/services", {"filters": json.dumps({"label": [f"{APP_LABEL}={app}"]})}
-
-
-async def service_specs(client: Client, app: str) -> dict[str, ServiceSpec]:
-    """Return the specs of an app's services, by ID."""
-    path, query = services_read(app)
-    return {
-        found.id: found.spec for found in await client.get(path, list[_Service], query=query)
-    }
 
 
 async def qualified_name(

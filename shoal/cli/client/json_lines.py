@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, AsyncIterator
 import msgspec
 
 from shoal.common.line_buffer import LineBuffer
-from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS
+from shoal.model.api.routes.route import KEEP_ALIVE_SECONDS
 
 _SILENCE_SECONDS = 6 * KEEP_ALIVE_SECONDS
 

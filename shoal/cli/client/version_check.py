@@ -7,8 +7,8 @@ from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import answer_within
 from shoal.common.this_release import THIS_RELEASE, WAYS_TO_UPGRADE
-from shoal.model.api.apps.deploys import API_VERSION, ApiVersions
 from shoal.model.api.routes.shoal_routes import API_VERSIONS
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.releases import Release, is_too_old, work_together

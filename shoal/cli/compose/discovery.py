@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.cli.compose.checkout import is_confined
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_paths import is_remote
 from shoal.common.compose.file_reader import STDIN, FileReader, Files

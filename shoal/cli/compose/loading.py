@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from shoal.cli.compose.discovery import Discovered, discover, split_list
 from shoal.cli.compose.implied_project import implied_project
 from shoal.cli.compose.local_files import LocalFiles
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.cli.compose.referenced_files import files_for_manager, symlink_warnings
 from shoal.cli.compose.stored_files import written_project
 from shoal.cli.compose.untrusted_paths import PathGuard

@@ -8,7 +8,7 @@ from typing import override
 from shoal.cli.compose.discovery import discover, locate
 from shoal.cli.compose.implied_project import implies_project
 from shoal.cli.compose.local_files import LocalFiles
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.common.compose.file_reader import FileReader, Files
 from shoal.model.compose.yaml_documents import YamlDocument
 from shoal.model.errors import InvalidArgument

@@ -7,9 +7,10 @@ from itertools import count, islice
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.cli.apps.targets import Replica, Target, is_serving, service_spec
+from shoal.cli.apps.targets import Replica, Target, is_serving
 from shoal.cli.apps.tasks.live_replicas import awake_replicas, best_replica
 from shoal.cli.client.api import Client
+from shoal.cli.client.service_specs import service_spec
 from shoal.cli.cp.task_files import TaskFiles
 from shoal.cli.cp.volume_files import volume_files
 from shoal.model.defaults import Mode, mode_of

@@ -113,6 +113,10 @@ class Parser(argparse.ArgumentParser):
         message = printable_lines(message)
         self.exit(2, f"{self.prog}: error: {message}\nSee '{self.prog} --help'.\n")
 
+    def _get_validation_formatter(self) -> argparse.HelpFormatter:
+        """Without a width, argparse imports shutil and its compression libraries here."""
+        return argparse.HelpFormatter(self.prog, width=80)
+
     @override
     def _check_value(self, action: argparse.Action, value: object) -> None:
         if action.choices is None or value in action.choices:

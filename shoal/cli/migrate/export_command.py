@@ -12,7 +12,7 @@ from shoal.cli.migrate.survey import read_volumes
 from shoal.cli.subcommands import set_action
 from shoal.common.engine_http.response_masking import MASKED
 from shoal.common.error_text import printable
-from shoal.model.api.apps.deploys import AppStatus
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.api.routes.history_routes import APP_DEPENDENCIES
 from shoal.model.api.routes.shoal_routes import APP_LIST
 from shoal.model.errors import FailedPrecondition, PermissionDenied

@@ -10,8 +10,9 @@ from shoal.common.aio.concurrent import alongside
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Display, ProbedCluster
-from shoal.model.api.apps.deploys import Progress, ServiceStatus
+from shoal.model.api.apps.deploys import Progress
 from shoal.model.api.apps.probes import Probe, ProbeOutcome
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.apps.warnings import ChangeWarning
 from shoal.model.formats.wording import counted
 from shoal.model.ingress.answers import Judgement, is_error, judge_answer, status_text

@@ -2,8 +2,9 @@
 
 from typing import Protocol
 
-from shoal.model.api.apps.deploys import AppStatus, HistoryEntry, Progress, ServiceStatus
+from shoal.model.api.apps.deploys import HistoryEntry, Progress
 from shoal.model.api.apps.probes import Probe
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.apps.warnings import Note
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateStatus

@@ -9,7 +9,8 @@ from shoal.common.aio.concurrent import run_by_key
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, Expected, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display, ProbedCluster
-from shoal.model.api.apps.deploys import HistoryEntry, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.apps.deploys import HistoryEntry, ServiceFailure, Verdict
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.apps.versions import VersionState
 from shoal.model.apps.warnings import ChangeWarning
 from shoal.model.ingress.routes import certificate_names

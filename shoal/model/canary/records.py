@@ -11,6 +11,7 @@ from enum import StrEnum
 
 import msgspec
 
+from shoal.model.canary.request_counts import RequestCounts
 from shoal.model.canary.settings import CanarySettings
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.ids import ServiceID
@@ -48,12 +49,7 @@ class CanaryPhase(StrEnum):
     SKIPPED = "skipped"
 
 
-class RequestCounts(FullJSON, frozen=True, kw_only=True):
-    """The requests that the old or the new version has answered during a canary."""
-
-    requests: int = 0
-    failed: int = 0
-    slow: int = 0
+FAILED_PHASES = (CanaryPhase.ROLLED_BACK, CanaryPhase.ABORTED)
 
 
 class CanaryResult(FullJSON, frozen=True, kw_only=True):

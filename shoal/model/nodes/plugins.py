@@ -19,7 +19,6 @@ node.
 """
 
 VOLUME, LOG = "Volume", "Log"
-NOTE = "shoal."
 SHARED = "shoal.shared"
 """Plugin entry type: the plugin's volumes have the scope `global`."""
 REVISION = "shoal.revision"

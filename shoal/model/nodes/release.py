@@ -1,6 +1,6 @@
 """The version of Shoal that a node reports in its description. Pure."""
 
-from shoal.model.nodes.plugins import NOTE
+from shoal.model.nodes.notes import NOTE
 from shoal.model.objects import NodeDescription
 from shoal.model.releases import is_too_old
 

@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 
 from shoal.model.ids import NodeID
-from shoal.model.nodes.plugins import NOTE, Entry
+from shoal.model.nodes.notes import NOTE
+from shoal.model.nodes.plugins import Entry
 from shoal.model.objects import Node
 
 _UNREACHABLE = f"{NOTE}unreachable"

@@ -12,7 +12,7 @@ from shoal.cli.apps.targets import (
     service_of,
     volume_name,
 )
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.apps.names import service_name
 from shoal.model.errors import InvalidArgument, NotFound
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from tests.project_files import write_files
 from tests.tools import tool
 

@@ -18,7 +18,7 @@ from shoal.cli.compose.git_facts import has_history, project_commit, untracked_p
 from shoal.cli.compose.git_program import GitUnanswered
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.origin import ignored_overrides, project_origin
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.apps.files.project_binds import BindRoot
 from tests.integration.cli.test_project_commit import git
 from tests.integration.cli.test_review_files import checkout

@@ -13,7 +13,7 @@ from shoal.cli.binds.scan import scan_root
 from shoal.cli.build.file_listing import FileFilter, list_files
 from shoal.cli.build.local_inputs import private_patterns
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.apps.files.project_binds import BindRoot
 
 COMPOSE = """\

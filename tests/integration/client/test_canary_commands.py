@@ -14,17 +14,11 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.common.clock import SystemClock
 from shoal.model.api.apps.canaries import CanaryDecision, CanaryOptions, CanaryStatus
-from shoal.model.api.apps.deploys import (
-    AppStatus,
-    DeployEvent,
-    DeployRequest,
-    ServiceFailure,
-    ServiceStatus,
-    Verdict,
-)
+from shoal.model.api.apps.deploys import DeployEvent, DeployRequest, ServiceFailure, Verdict
 from shoal.model.api.apps.rollouts import RolloutStatus, RolloutStep
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_DEPLOY, CANARY_ABORT
-from shoal.model.canary.records import RequestCounts
+from shoal.model.canary.request_counts import RequestCounts
 from tests.integration.client import test_rollout
 from tests.integration.client.test_rollout import answer
 

@@ -4,7 +4,7 @@ import msgspec
 
 from shoal import __version__
 from shoal.cli.__main__ import main
-from shoal.model.api.apps.deploys import API_VERSION, ApiVersions
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.api.usage import DiskReport, DiskRow, Size
 from tests.integration.client.fake_managers import FakeCluster
 

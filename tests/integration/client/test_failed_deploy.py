@@ -9,8 +9,8 @@ from shoal import __version__
 from shoal.cli.apps.deploy import command as deploy
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.model.api.apps.deploys import API_VERSION, ApiVersions
 from shoal.model.api.routes.shoal_routes import API_VERSIONS
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.errors import ClusterError
 
 VALID = "services: {web: {image: web}}"

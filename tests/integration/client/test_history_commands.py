@@ -8,14 +8,10 @@ import pytest
 
 from shoal import __version__
 from shoal.cli.__main__ import main
-from shoal.model.api.apps.deploys import (
-    API_VERSION,
-    ApiVersions,
-    AppStatus,
-    HistoryEntry,
-    ServiceStatus,
-)
+from shoal.model.api.apps.deploys import HistoryEntry
 from shoal.model.api.apps.git_sources import BranchStatus, SourceStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.apps.records import Commit
 from shoal.model.logs.search import LogEntry, LogPage
 from tests.builders import START

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from shoal.cli.__main__ import main
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.logs.requests import parse_request
 from shoal.model.logs.search import LogEntry, LogPage
 from tests.builders import START

@@ -22,15 +22,14 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.apps.deploys import (
-    AppStatus,
     DeployEvent,
     DeployRequest,
     HistoryEntry,
     ServiceFailure,
-    ServiceStatus,
     Verdict,
 )
 from shoal.model.api.apps.lifecycle import ScaleRequest
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.api.routes.shoal_routes import APP_SCALE, INGRESS_ENABLE
 from shoal.model.apps.risks import MAX_CONFIRMATIONS, RiskKind, RiskyChange
 from shoal.model.errors import FailedPrecondition, InvalidArgument, PermissionDenied

@@ -13,17 +13,11 @@ from shoal import __version__
 from shoal.cli.__main__ import main
 from shoal.cli.client.endpoint import ssh_endpoint
 from shoal.common.engine_http.client import Exchange
-from shoal.model.api.apps.deploys import (
-    API_VERSION,
-    ApiVersions,
-    AppStatus,
-    DeployEvent,
-    Plan,
-    ServiceStatus,
-    Verdict,
-)
+from shoal.model.api.apps.deploys import DeployEvent, Plan, Verdict
 from shoal.model.api.apps.rollouts import RolloutStatus
 from shoal.model.api.apps.settings import SettingsList
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.logs.search import LogPage
 from tests.integration.client.fake_managers import FakeCluster
 
@@ -127,7 +121,7 @@ def test_command_stays_within_its_round_trips(sent, command, count):
 
 @pytest.mark.parametrize(
     ("command", "own", "in_all"),
-    [("ps", 130, 330), ("ps shop", 120, 300), ("logs", 140, 345), ("status", 135, 335)],
+    [("ps", 110, 305), ("ps shop", 100, 275), ("logs", 125, 320), ("status", 115, 310)],
 )
 async def test_command_imports_only_what_it_uses(hosts, shop, command, own, in_all):
     """Imports are most of such a command's time. Before raising a bound, look for the cause."""
@@ -143,6 +137,7 @@ async def test_command_imports_only_what_it_uses(hosts, shop, command, own, in_a
     assert done.returncode == 0, done.stderr
     modules = done.stdout.splitlines()[-1].split()
     assert {"_colorize", "ctypes", "rich", "shoal.model.programs.catalogue"}.isdisjoint(modules)
+    assert {"shoal.model.api.apps.deploys", "shoal.model.objects", "shutil"}.isdisjoint(modules)
     assert sum(name.startswith("shoal.") for name in modules) <= own, modules
     assert len(modules) <= in_all, modules
 

@@ -19,7 +19,8 @@ import msgspec
 from manager.apps.compose.conversion import convert
 from manager.cluster_objects.service_checks.spec_defaults import canonical_service
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.apps.port_addresses import AddressState
 from shoal.model.errors import ClusterError
 from shoal.model.spec.network import NetworkSpec

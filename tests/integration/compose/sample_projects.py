@@ -12,7 +12,8 @@ import msgspec
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.compose.conversion import convert
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.errors import InvalidArgument
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 

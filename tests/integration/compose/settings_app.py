@@ -11,7 +11,8 @@ from manager.apps.history.settings import SECRET, VARIABLE
 from manager.apps.services.spec_entries import container_of, environment_of
 from manager.cluster_objects.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.api.apps.deploys import DeployEvent, Verdict
 from shoal.model.api.apps.settings import SecretsChange, Setting, VariablesChange
 from shoal.model.apps.records import ProjectOrigin

@@ -30,7 +30,7 @@ from manager.backup.volumes.coverage import all_volumes
 from manager.cluster_objects.secrets_and_configs import secret_bytes
 from shoal.cli.apps.deploy.review_deploy import ReviewDeploy
 from shoal.cli.apps.project_folder import ProjectFolder
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import Role
 from shoal.model.access.audit import Caller, CallerKind

@@ -7,7 +7,7 @@ import pytest
 from manager.apps.compose.conversion import convert
 from shoal.cli.build.planning import plan_builds
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.errors import InvalidArgument
 from tests.project_files import project_of, write_files
 from tests.unit.manager.apps.app_cluster import simulated

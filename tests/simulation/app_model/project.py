@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from tests.simulation.app_model.specs import JOBS, STACK, Shape

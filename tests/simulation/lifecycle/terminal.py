@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.apps.deploys import DeployEvent, DeployRequest, Verdict

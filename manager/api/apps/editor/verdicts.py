@@ -29,7 +29,8 @@ from shoal.common.deploy_checks.verification import unanswered_services
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
-from shoal.model.api.apps.deploys import AppStatus, Progress, ServiceFailure, Verdict
+from shoal.model.api.apps.deploys import Progress, ServiceFailure, Verdict
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.api.routes import shoal_routes
 from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices

@@ -4,7 +4,7 @@ from manager.api.engine.wire.envelope import Json, envelope
 from manager.cluster_objects.cluster import TLSInfo
 from shoal.model.ids import NodeID
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
-from shoal.model.nodes.plugins import NOTE
+from shoal.model.nodes.notes import NOTE
 from shoal.model.objects import Node
 from shoal.model.states import NodeState, Reachability
 from shoal.model.store_health import is_store_down

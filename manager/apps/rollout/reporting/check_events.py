@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from manager.apps.rollout.reporting.progress import Send
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.deploy_checks.verification import unchecked_summary
-from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.model.api.apps.deploys import DeployEvent, Progress, Verdict
+from shoal.model.api.routes.route import KEEP_ALIVE_SECONDS
 from shoal.model.apps.warnings import Note
 from shoal.model.errors import ClusterError
 

@@ -3,7 +3,8 @@
 from collections.abc import Awaitable, Callable, Iterable
 
 from shoal.common.clock import monotonic
-from shoal.model.api.apps.deploys import KEEP_ALIVE_SECONDS, DeployEvent, Progress
+from shoal.model.api.apps.deploys import DeployEvent, Progress
+from shoal.model.api.routes.route import KEEP_ALIVE_SECONDS
 from shoal.model.apps.warnings import Note
 
 Send = Callable[[DeployEvent], Awaitable[None]]

@@ -6,7 +6,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument, add_optional_app
-from shoal.cli.apps.canaries import FAILED_PHASES
 from shoal.cli.apps.history import version_number
 from shoal.cli.apps.progress.display import open_display
 from shoal.cli.apps.report import report
@@ -19,6 +18,7 @@ from shoal.model.api.apps.canaries import CanaryDecision
 from shoal.model.api.apps.deploys import Verdict
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.shoal_routes import CANARY_PROMOTE
+from shoal.model.canary.records import FAILED_PHASES
 from shoal.model.stored_causes import Why, parse_cause
 
 

@@ -56,7 +56,8 @@ from shoal.cli.client.command import (
     run_with_client,
 )
 from shoal.cli.compose import implied_project
-from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.cli.watch.rules import watch_rules
 from shoal.common.compose.file_reader import STDIN
 from shoal.model.api.apps.deploys import DeployRequest, Verdict

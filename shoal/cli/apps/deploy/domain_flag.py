@@ -9,9 +9,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.targets import app_status, service_spec, service_specs, services_read
+from shoal.cli.apps.targets import app_status
 from shoal.cli.build.planning import exposes_port
 from shoal.cli.client.api import Client, Query
+from shoal.cli.client.service_specs import service_spec, service_specs, services_read
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps.deploys import HistoryEntry
 from shoal.model.api.routes.history_routes import APP_HISTORY

@@ -6,8 +6,8 @@ web server's port is published, and those that the app publishes already.
 
 from collections.abc import Callable, Collection
 
-from shoal.cli.apps.targets import service_specs
 from shoal.cli.client.api import Client
+from shoal.cli.client.service_specs import service_specs
 from shoal.cli.compose.implied_project import SERVICE, with_published_ports
 from shoal.cli.compose.project import Project
 from shoal.model.apps.names import service_name

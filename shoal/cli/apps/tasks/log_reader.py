@@ -5,12 +5,13 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
-from shoal.cli.apps.targets import Replica, service_spec
+from shoal.cli.apps.targets import Replica
 from shoal.cli.client.api import Client
 from shoal.cli.client.json_lines import json_lines
+from shoal.cli.client.service_specs import service_spec
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.api.missing_answers import LINES, MissingAnswer
 from shoal.model.api.routes.route import Route
 from shoal.model.api.routes.shoal_routes import LOG_SEARCH

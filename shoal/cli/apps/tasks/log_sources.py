@@ -19,18 +19,21 @@ from shoal.cli.apps.targets import (
 )
 from shoal.cli.apps.tasks.log_reader import search_logs
 from shoal.cli.client.api import Client
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 from shoal.model.api.routes.docker_routes import SERVICE_INSPECT
 from shoal.model.apps.names import service_name
 from shoal.model.errors import NotFound, PermissionDenied
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import did_you_mean, with_hint
 from shoal.model.logs.search import LogEntry
-from shoal.model.spec.service import ServiceSpec
+
+
+class _Spec(SwarmJSON, frozen=True, kw_only=True):
+    name: str = ""
 
 
 class _Service(SwarmJSON, frozen=True, kw_only=True):
-    spec: ServiceSpec
+    spec: _Spec
 
 
 class LogSource(Struct, frozen=True, kw_only=True):

@@ -7,12 +7,13 @@ from contextlib import suppress
 from datetime import UTC, datetime
 
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.apps.targets import specs_by_id, target_name
+from shoal.cli.apps.targets import target_name
 from shoal.cli.apps.tasks.log_printer import LogPrinter
 from shoal.cli.apps.tasks.log_sources import LogSource, find_sources
 from shoal.cli.apps.tasks.request_printer import RequestPrinter, check_request_flags
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.service_specs import specs_by_id
 from shoal.cli.tables import add_json_argument
 from shoal.cli.times import bound_for_query, parse_bound
 from shoal.common.clock import SystemClock

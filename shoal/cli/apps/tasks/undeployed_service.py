@@ -9,8 +9,8 @@ from shoal.cli.apps.app_selection import current_app
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.apps.targets import service_of
 from shoal.cli.client.api import Client
-from shoal.cli.compose.project import ProjectOptions
 from shoal.cli.compose.project_name import project_name
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.errors import ClusterError, NotFound
 
 

@@ -11,7 +11,7 @@ the list first. Such a manager answers 404.
 
 from datetime import datetime
 
-from shoal.model.canary.records import RequestCounts
+from shoal.model.canary.request_counts import RequestCounts
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 
 

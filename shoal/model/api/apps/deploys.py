@@ -1,8 +1,5 @@
 """Requests and responses of `/shoal/v1/apps`, shared by managers and the `shoal` command.
 
-    GET  /shoal/versions                ApiVersions
-    GET  /shoal/v1/apps                 a list of AppStatus; `?all=1` adds apps without services
-    GET  /shoal/v1/apps/APP             AppStatus
     GET  /shoal/v1/apps/APP/history     a list of HistoryEntry, the oldest first
     GET  /shoal/v1/apps/APP/rollout     RolloutStatus
     POST /shoal/v1/apps/APP/plan        DeployRequest -> Plan; changes nothing
@@ -31,7 +28,7 @@ from msgspec import Meta, field
 from msgspec.structs import force_setattr
 
 from shoal.model.api.apps.canaries import CanaryOptions, CanaryStatus
-from shoal.model.api.apps.review_apps import ReviewStatus
+from shoal.model.api.apps.status import AppStatus
 from shoal.model.apps.files.compose_files import WrittenProject
 from shoal.model.apps.files.file_modes import LocalMode
 from shoal.model.apps.files.project_binds import LocalBind
@@ -39,7 +36,6 @@ from shoal.model.apps.records import Commit, ImageSource, KilledTask, ProjectOri
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.warnings import ChangeWarning, Note, notes_of, warning_notices
-from shoal.model.autoscaling.api import ScalingStatus
 from shoal.model.docker_errors import in_own_words
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -47,17 +43,6 @@ from shoal.model.formats.registry_auth import RegistryAuth
 _WaitSeconds = Annotated[int, Meta(ge=0, le=10**10)]
 MAX_SENSITIVE_FILES = 1000
 _SensitiveFiles = Annotated[tuple[str, ...], Meta(max_length=MAX_SENSITIVE_FILES)]
-API_VERSION = "v1"
-
-KEEP_ALIVE_SECONDS = 10.0
-"""A deploy sends an event at least this often, an empty one if necessary."""
-
-
-class ApiVersions(SwarmJSON, frozen=True, kw_only=True):
-    """The versions of `/shoal/` that a manager serves, and its release of Shoal."""
-
-    versions: tuple[str, ...]
-    release: str
 
 
 class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
@@ -247,90 +232,6 @@ class Plan(SwarmJSON, frozen=True, kw_only=True):
     def plain_notices(self) -> tuple[str, ...]:
         """The notices that are no warnings."""
         return tuple(note for note in self.notes if isinstance(note, str))
-
-
-JOB_STATES = ("scheduled", "completed")
-"""A service in such a state needs no running task."""
-
-
-class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
-    """The current state of an app's service.
-
-    Attributes:
-        state: `running`, `completed`, `scheduled`, `starting`, `updating`, `rolling back`,
-            `paused`, `failing`, `waiting`, `stopping` or `stopped`; `message` says why.
-        activity: `upgrading data` or `restoring data` while a rollout keeps it stopped for
-            that. Clients show it in place of `state`.
-        down: it should have running tasks, but has none. Never true for a job.
-        has_ended: it has a task that is not restarted, and that a start of its app replaces.
-        running: tasks that run and are healthy; of a job, those that have completed.
-        urls: where the ingress serves it; none while the ingress is off.
-        ports: its published ports, as `ADDRESS:PORT/PROTOCOL`; ` on HOST` follows for a port
-            that is published on one address.
-        canary: its canary, until that has ended.
-        scaling: set if it has `x-shoal-scale`.
-        next_run: when a cron job starts next; not set during a run.
-        run_started: when the run of a cron job started, while it is in progress.
-        mode: `replicated`, `global`, `replicated-job` or `global-job`.
-    """
-
-    name: str
-    id: str
-    image: str
-    state: str
-    message: str = ""
-    running: int = 0
-    desired: int = 0
-    urls: tuple[str, ...] = ()
-    ports: tuple[str, ...] = ()
-    down: bool = False
-    has_ended: bool = False
-    canary: CanaryStatus | None = None
-    scaling: ScalingStatus | None = None
-    next_run: datetime | None = None
-    run_started: datetime | None = None
-    mode: str = ""
-    activity: str = ""
-
-    @property
-    def has_no_replicas(self) -> bool:
-        """Whether it is scaled to 0, which a start of its app does not change."""
-        return (self.state, self.mode, self.desired) == ("running", "replicated", 0)
-
-    @property
-    def shown_state(self) -> str:
-        """The state in the command's tables and on the dashboard."""
-        return self.activity or ("stopped" if self.has_no_replicas else self.state)
-
-    @property
-    def is_job(self) -> bool:
-        return self.mode in ("replicated-job", "global-job")
-
-    @property
-    def is_lasting(self) -> bool:
-        """Whether its tasks are among its app's replicas."""
-        return not self.is_job and self.state not in JOB_STATES
-
-
-class AppStatus(SwarmJSON, frozen=True, kw_only=True):
-    """The current state of an app.
-
-    Attributes:
-        version: 0 if its services have parts of several.
-        newest_version: the newest version that any of its services has.
-        behind: the services that lack a release or a value which others have, or whose update
-            is paused half way. The app is then partly updated. Empty while a deploy runs.
-        review: set for a review app.
-        has_only_settings: it has only variables or secrets; `?settings=1` lists such apps.
-    """
-
-    name: str
-    version: int = 0
-    services: tuple[ServiceStatus, ...] = ()
-    behind: tuple[str, ...] = ()
-    review: ReviewStatus | None = None
-    has_only_settings: bool = False
-    newest_version: int = 0
 
 
 class AppRemoval(SwarmJSON, frozen=True, kw_only=True):

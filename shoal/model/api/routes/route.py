@@ -11,6 +11,8 @@ from msgspec import Struct
 from shoal.model.access.api import Role
 
 VIEWER, DEPLOYER, ADMIN = Role.VIEWER, Role.DEPLOYER, Role.ADMIN
+KEEP_ALIVE_SECONDS = 10.0
+"""A stream of events, such as a deploy's, sends one this often, an empty one if necessary."""
 Feature = Literal[
     "backups",
     "builder",

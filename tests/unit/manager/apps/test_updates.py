@@ -14,7 +14,7 @@ from manager.apps.desired_state.followed_tags import Fixed, followed_tags
 from manager.apps.services.spec_entries import with_container
 from manager.cluster_objects.services import ServiceUpdate
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.apps.deploys import UpdateRequest
 from shoal.model.defaults import image_of

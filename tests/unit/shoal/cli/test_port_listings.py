@@ -2,7 +2,7 @@
 
 from manager.api.live.standalone_containers import port_texts
 from shoal.cli.apps.listings import addresses
-from shoal.model.api.apps.deploys import ServiceStatus
+from shoal.model.api.apps.status import ServiceStatus
 
 
 def test_row_of_a_service_shows_a_range() -> None:

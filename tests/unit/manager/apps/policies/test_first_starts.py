@@ -17,7 +17,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_state import standing_of
 from manager.state.keyed_changes import put
 from shoal.cli.compose.loading import load_project
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.api.apps.deploys import UpdateRequest
 from shoal.model.apps.first_starts import FirstStarts, Migrations
 from shoal.model.assignment import AssignedTask, Assignments

@@ -7,7 +7,8 @@ from manager.orchestration.canary_analysis.failure_metrics import slowness
 from manager.orchestration.canary_analysis.readings import ProbeRound, Reading, probe_round
 from manager.orchestration.canary_analysis.significance import CONVINCING, evidence
 from manager.orchestration.canary_analysis.verdicts import Notes, Outcome, judge, longest
-from shoal.model.canary.records import Canary, CanaryPhase, RequestCounts
+from shoal.model.canary.records import Canary, CanaryPhase
+from shoal.model.canary.request_counts import RequestCounts
 from shoal.model.ingress.probes import ProbeStatuses
 from shoal.model.traffic import BUCKETS, Side, Sides, Totals, bucket_of
 

@@ -4,7 +4,7 @@ import pytest
 
 from shoal.cli.apps.listings import print_apps, print_services
 from shoal.cli.apps.ps import state_summary
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from tests.builders import START
 
 

@@ -12,7 +12,7 @@ from shoal.cli.apps.listings import print_apps
 from shoal.cli.apps.open_app import urls_of
 from shoal.cli.apps.status import app_state, is_down, print_problems, problems_of
 from shoal.model.api.apps.canaries import CanaryStatus
-from shoal.model.api.apps.deploys import AppStatus, ServiceStatus
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 
 

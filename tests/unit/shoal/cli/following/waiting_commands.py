@@ -14,15 +14,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import Reminder
 from shoal.cli.cp.volume_files import _wait_for_removal
 from shoal.model.access.api import Invitation
-from shoal.model.api.apps.deploys import (
-    API_VERSION,
-    ApiVersions,
-    AppStatus,
-    DataRollbackPlan,
-    DeployEvent,
-    ServiceStatus,
-    Verdict,
-)
+from shoal.model.api.apps.deploys import DataRollbackPlan, DeployEvent, Verdict
 from shoal.model.api.apps.domains import (
     DnsCheck,
     DnsState,
@@ -32,6 +24,7 @@ from shoal.model.api.apps.domains import (
 )
 from shoal.model.api.apps.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.apps.lifecycle import RunEvent
+from shoal.model.api.apps.status import AppStatus, ServiceStatus
 from shoal.model.api.definition_restore import DefinitionDeploy, DefinitionRestorePlan
 from shoal.model.api.dns import AddedNames, DnsStatus, NameStatus, ZoneStatus
 from shoal.model.api.hosts import HostForecast, Inventory
@@ -47,6 +40,7 @@ from shoal.model.api.routes import git_routes as git
 from shoal.model.api.routes import history_routes
 from shoal.model.api.routes import shoal_routes as api
 from shoal.model.api.routes.route import Route
+from shoal.model.api.routes.versions import API_VERSION, ApiVersions
 from shoal.model.api.volume_backups import (
     BackupState,
     PlannedVolume,

@@ -9,7 +9,7 @@ import pytest
 
 from shoal.cli.apps.deploy.renamed_folder import naming_earlier_app, with_moved_apps
 from shoal.cli.apps.project_folder import ProjectFolder
-from shoal.cli.compose.project import ProjectOptions
+from shoal.cli.compose.project_options import ProjectOptions
 from shoal.model.api.apps.deploys import DeployRequest
 from shoal.model.api.apps.other_folders import OtherFolder, files_digest
 from shoal.model.apps.files.compose_files import WrittenProject
