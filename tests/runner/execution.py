@@ -2,33 +2,33 @@
 
 import os
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
-import tempfile
 import time
-import zlib
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext, suppress
+from functools import partial
 from pathlib import Path
 from typing import TextIO
 
 import pytest
 
 from tests.polling import eventually
+from tests.runner import temporary_files
 from tests.runner.plan import Step
 from tests.runner.results import Result
 
 _LOWEST_PRIORITY = 19
+_WITHOUT_FAILURE = (pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED)
 
 
 def run_steps(steps: Sequence[Step], reports: Path, output: TextIO) -> list[Result]:
     """Run the steps. pytest's JUnit reports, with the time of each test, stay in `reports`."""
     reports.mkdir(parents=True, exist_ok=True)
     runs: list[_Run] = []
-    with ThreadPoolExecutor(max_workers=2 * len(steps) + 1) as threads:
+    with ThreadPoolExecutor(max_workers=3 * len(steps) + 1) as threads:
         try:
             for step in steps:
                 for earlier in runs:
@@ -51,14 +51,15 @@ class _Run:
     def __init__(
         self, step: Step, reports: Path, output: TextIO, threads: ThreadPoolExecutor
     ) -> None:
-        self.step, self._output, self._threads = step, output, threads
+        self.step, self._output = step, output
+        self._is_interrupted = False
         self._report = reports / f"{step.title.replace(' ', '-')}.xml"
         self._report.unlink(missing_ok=True)
         self._log = self._report.with_suffix(".log")
         self._has_unshown_log = step.in_background
         where = f", in the background ({self._log})" if step.in_background else ""
         print(f"\n=== {step.title}{where}: {shlex.join(step.words())}", file=output, flush=True)
-        self._temporary = _temporary_directory(self._report)
+        self._temporary = temporary_files.step_directory(self._report)
         options = [f"--junitxml={self._report}"]
         if not any(word.startswith("--basetemp") for word in step.command):
             options.append(f"--basetemp={self._temporary}")
@@ -67,12 +68,17 @@ class _Run:
         if step.has_low_priority:
             _lower_priority(self._process.pid)
         self._seconds = threads.submit(self._wait, time.monotonic())
+        threads.submit(temporary_files.delete_earlier, self._temporary)
+        threads.submit(self._delete_files_unless_failed)
 
     def _wait(self, began: float) -> float:
-        if self._process.wait() == 0:
-            with suppress(RuntimeError):  # the run is interrupted
-                self._threads.submit(shutil.rmtree, self._temporary, ignore_errors=True)
+        self._process.wait()
         return time.monotonic() - began
+
+    def _delete_files_unless_failed(self) -> None:
+        self._seconds.result()
+        if self._is_interrupted or self._process.returncode in _WITHOUT_FAILURE:
+            temporary_files.delete(self._temporary)
 
     def finish(self) -> None:
         self._seconds.result()
@@ -83,6 +89,7 @@ class _Run:
 
     def interrupt(self) -> None:
         if not self._seconds.done():
+            self._is_interrupted = True
             with suppress(ProcessLookupError):  # it has just ended
                 os.killpg(self._process.pid, signal.SIGINT)
 
@@ -99,16 +106,6 @@ class _Run:
         return result
 
 
-def _temporary_directory(report: Path) -> Path:
-    """Return a step's own place for `tmp_path`, which pytest empties at the step's next run.
-
-    In its usual place, pytest ends each run by deleting the files of an earlier one. That can
-    take over a minute on a disk that discards freed blocks. Here the next step does not wait.
-    """
-    key = zlib.crc32(os.fsencode(f"{os.getuid()} {report.resolve()}"))
-    return Path(tempfile.gettempdir(), f"pytest-step-{key:08x}")  # short, for sockets in it
-
-
 def _start(command: list[str], log: TextIO | None) -> subprocess.Popen[bytes]:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
     # The simulation's traces are compared under this hash seed.
@@ -123,5 +120,9 @@ def _lower_priority(session: int) -> None:
     os.setpriority(os.PRIO_PGRP, session, _LOWEST_PRIORITY)
     # A kernel with autogroups shares the processors among sessions first.
     if (group := Path(f"/proc/{session}/autogroup")).exists():
-        # Unless root asks, it accepts only ten changes in a second.
-        eventually(lambda: group.write_text(str(_LOWEST_PRIORITY)), ignoring=BlockingIOError)
+        # Unless root asks, it accepts only ten changes in a second. A short step can end
+        # meanwhile, and some kernels then give the file to root.
+        with suppress(PermissionError):
+            eventually(
+                partial(group.write_text, str(_LOWEST_PRIORITY)), ignoring=BlockingIOError
+            )

@@ -1,12 +1,16 @@
 """The runner and the seeds plugin, with a real pytest on a small project."""
 
 import os
+import subprocess
+import sys
 import tempfile
 from io import StringIO
 from pathlib import Path
 
 import pytest
 
+from shoal.common.linux import mountinfo
+from tests.runner import temporary_files
 from tests.runner.execution import run_steps
 from tests.runner.plan import Step
 from tests.runner.results import summarize, write_junit
@@ -88,6 +92,46 @@ def test_temporary_files_stay_only_until_their_step_passes(run, tmp_path, monkey
     assert list(tmp_path.glob("pytest-step-*/test_a0/evidence"))
     assert run(source.format(True)).passed == 1
     assert not list(tmp_path.glob("pytest-step-*"))
+
+
+def test_interrupted_step_leaves_no_temporary_files(tmp_path):
+    (tmp_path / "test_it.py").write_text("""
+import os, signal, time
+def test_a(tmp_path):
+    open("used", "w").write(str(tmp_path))
+    os.kill(os.getppid(), signal.SIGINT)
+    time.sleep(60)
+""")
+    runner = """
+import pathlib, signal, sys
+from tests.runner.execution import Step, run_steps
+signal.signal(signal.SIGINT, signal.default_int_handler)
+run_steps([Step("unit", "unit", ("pytest", "test_it.py"))], pathlib.Path(), sys.stdout)
+"""
+    settings = {"PYTHONPATH": ROOT, "TMPDIR": tmp_path, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    subprocess.run([sys.executable, "-c", runner], cwd=tmp_path, env=os.environ | settings)
+    assert (tmp_path / "used").read_text().startswith(f"{tmp_path}/pytest-step-")
+    assert not list(tmp_path.glob("pytest-step-*"))
+
+
+def test_files_of_earlier_runs_go_unless_they_are_in_use(tmp_path, monkeypatch, capsys):
+    no_process = 2**22 + 1  # above the kernel's limit
+    own, running, ended, mounted = (
+        tmp_path / f"pytest-step-abcdef-{runner:x}"
+        for runner in (os.getpid(), os.getppid(), no_process, no_process + 1)
+    )
+    for directory in (own, running, ended, mounted):
+        (directory / "disk").mkdir(parents=True)
+        (directory / "disk/file").touch()
+    (ended / "disk").chmod(0)
+    (table := tmp_path / "mounts").write_text(f"2 1 8:1 /x {mounted}/disk rw - ext4 a rw\n")
+    monkeypatch.setattr(mountinfo, "_MOUNTINFO", table)
+
+    temporary_files.delete_earlier(own)
+
+    assert not ended.exists()
+    assert all((kept / "disk/file").exists() for kept in (own, running, mounted))
+    assert f"still mounted: '{mounted}/disk'" in capsys.readouterr().err
 
 
 def test_one_junit_report_has_the_tests_of_all_steps(run):
