@@ -25,9 +25,7 @@ _UNLISTED = {
     *("io.shoal.floating-ip", "io.shoal.floating-ip.lan"),
     *("io.shoal.bind.edits", "io.shoal.bind.tracked", "io.shoal.bind.untracked"),
     *("io.shoal.bind.replaces", "io.shoal.file-modes", "io.shoal.options-changed"),
-    *("io.shoal.programs", "io.shoal.added-domains", "io.shoal.ip-versions"),
-    *("io.shoal.bind.follows", "io.shoal.bind.path"),
-    *("io.shoal.one-shot", "io.shoal.review-domain"),
+    *("io.shoal.programs", "io.shoal.bind.follows"),
     *("shoal.api-socket", "shoal.backup.loading"),
     # Not labels
     *("shoal.service", "shoal.change-id", "shoal.build-group"),

@@ -117,6 +117,19 @@ APP_PREVIEW_VERSION = Route(
 """Preview a rollback."""
 APP_EDIT = Route("POST", "/shoal/v1/apps/{app}/edit", DEPLOYER, stream=True, feature="editor")
 """Deploy an edit."""
+APP_VERIFY = Route(
+    "POST", "/shoal/v1/apps/{app}/verify", DEPLOYER, stream=True, feature="editor"
+)
+"""Verify the rollout."""
+SERVICE_VERIFY = Route(
+    "POST",
+    "/shoal/v1/services/{id}/verify",
+    DEPLOYER,
+    stream=True,
+    feature="editor",
+    scope=Scope.SERVICE,
+)
+"""Verify the update; with `restored=1`, the start on a restored volume."""
 APP_NEW_PREVIEW = Route("POST", "/shoal/v1/apps/{app}/new/preview", DEPLOYER, feature="editor")
 """Preview a new app."""
 APP_NEW = Route("POST", "/shoal/v1/apps/{app}/new", DEPLOYER, feature="editor")
@@ -608,19 +621,6 @@ DASHBOARD_DISABLE = Route("DELETE", "/shoal/v1/dashboard", ADMIN)
 """Disable the dashboard."""
 
 # Internal; steps of other commands
-APP_VERIFY = Route(
-    "POST", "/shoal/v1/apps/{app}/verify", DEPLOYER, stream=True, feature="editor"
-)
-"""Verify the rollout."""
-SERVICE_VERIFY = Route(
-    "POST",
-    "/shoal/v1/services/{id}/verify",
-    DEPLOYER,
-    stream=True,
-    feature="editor",
-    scope=Scope.SERVICE,
-)
-"""Verify the update; with `restored=1`, the start on a restored volume."""
 SERVICE_PROBE = Route(
     "POST", "/shoal/v1/services/{id}/probe", DEPLOYER, stream=True, scope=Scope.SERVICE
 )
