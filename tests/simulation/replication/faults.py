@@ -31,6 +31,8 @@ SNAPSHOT = "snapshot"
 """A host returns to a snapshot of any age. No other fault may occur beside it."""
 OLD_SNAPSHOT = "old snapshot"
 """A host returns to a snapshot from before its last report, beside any other fault."""
+SHUTDOWN = "shutdown"
+"""A host waits for the leader before it goes off. Its agent or the other host may fail first."""
 NOTICED_SECONDS = 6.0
 """Long enough for a drop or a promotion."""
 
@@ -65,6 +67,7 @@ class VolumeFaults:
             "stale copy alone": self._leave_stale_copy,
             "lost answer": self._lose_answer,
             "reboot": self._reboot,
+            SHUTDOWN: self._shut_down,
             "process crash": self._crash,
             "disk error": self._disk_error,
             "full disk": self._full_disk,
@@ -114,6 +117,15 @@ class VolumeFaults:
         self._say(f"host {node} shuts down")
         await self._target.replicating[node].stop_volumes(self._seconds())
         await self._power_cut([node])
+
+    async def _shut_down(self, record: VolumeRecord, node: NodeID) -> None:
+        self._say(f"host {node} begins to shut down")
+        with suppress(TimeoutError):
+            async with asyncio.timeout(self._seconds()):
+                await self._target.hosts[node].wait_for_moves()
+        if self._rng.random() < 0.3:
+            await self._power_cut([other for other in record.copies if other != node])
+        await self._rng.choice((self._reboot, self._agent))(record, node)
 
     async def _lose_answer(self, record: VolumeRecord, _: NodeID) -> None:
         """Unplug a primary as soon as its next request is in the store."""

@@ -93,6 +93,7 @@ class ReplicatingHost(Host):
         self._saved: dict[str, SavedState] = {}
         self._calls: list[asyncio.Task[Any]] = []
         self._copies: NodeCopies | None = None
+        self._peers: SimulatedPeers | None = None
         self._plans: dict[str, str] = {}
         self.is_shutting_down = False
         self.data_path = scene.data_paths[node]
@@ -112,6 +113,8 @@ class ReplicatingHost(Host):
     @override
     def kill(self) -> None:
         self._states.end()
+        if self._peers is not None:
+            self._peers.is_killed = True
         self._copies, self.is_shutting_down = None, False
         for call in self._calls:
             call.cancel()
@@ -189,12 +192,13 @@ class ReplicatingHost(Host):
             self._copies.assign(assigned)
 
     def _environment(self) -> Environment:
+        self._peers = SimulatedPeers(
+            self.node, self._scene.replicating, self._network, self._group
+        )
         return Environment(
             data_path=self.data_path,
             states=self._states,
-            peers=SimulatedPeers(
-                self.node, self._scene.replicating, self._network, self._group
-            ),
+            peers=self._peers,
             host=self.engine,
             ids=SeededIds(self._rng.getrandbits(64)),
             address=lambda: self.node,

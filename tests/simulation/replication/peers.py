@@ -26,6 +26,7 @@ class SimulatedPeers:
     """Implements `Peers`. A call goes on when its caller has given up or died.
 
     With `LinkFaults.twice` it arrives again seconds later; with `breaks` its answer is lost.
+    A killed agent's tasks take a moment to end, and must begin no call meanwhile.
     """
 
     def __init__(
@@ -39,11 +40,14 @@ class SimulatedPeers:
         self._hosts = hosts
         self._network = network
         self._group = group
+        self.is_killed = False
 
     def to(self, node: NodeID, address: str) -> _Peer:
         return _Peer(lambda method, request: self._call(NodeID(address), method, request))
 
     async def _call(self, target: NodeID, method: str, request: PeerRequest) -> Any:
+        if self.is_killed:
+            raise Unavailable("the caller was killed")
         rng, faults = self._network.rng, self._network.faults
         if rng.random() < faults.twice:
             delay = rng.uniform(0.0, LATE_SECONDS)

@@ -4,8 +4,9 @@ import pytest
 
 from tests.simulation.faults import RESTARTS
 from tests.simulation.replication import planted_faults
-from tests.simulation.replication.faults import OLD_SNAPSHOT, SNAPSHOT
+from tests.simulation.replication.faults import OLD_SNAPSHOT, SHUTDOWN, SNAPSHOT
 from tests.simulation.replication.world import RESTORE, simulate
+from tests.simulation.world import Size
 
 SOON = 20
 """The number of seeds within which a fault must be found."""
@@ -22,6 +23,13 @@ def test_no_invariant_is_violated(seed: int) -> None:
 @pytest.mark.seeds(1, full=20, fresh=20)
 def test_volume_has_one_writer_through_restarts_and_absent_agents(seed: int) -> None:
     history = simulate(seed, (*RESTARTS, "power cut", "copies cut apart"))
+    assert not history.violations, history.report()
+
+
+@pytest.mark.seeds(1, full=10, fresh=10)
+def test_no_write_is_lost_when_a_shutdown_ends_the_quorum(seed: int) -> None:
+    size = Size(nodes=2, managers=1 + seed % 2)
+    history = simulate(seed, (SHUTDOWN, SHUTDOWN, SHUTDOWN, "copies cut apart"), size)
     assert not history.violations, history.report()
 
 

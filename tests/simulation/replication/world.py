@@ -36,7 +36,7 @@ from tests.simulation.replication.users import APPS, Operator
 from tests.simulation.store import WitnessedEtcd
 from tests.simulation.truth import Revision
 from tests.simulation.users import User
-from tests.simulation.world import History, World, run_world
+from tests.simulation.world import History, Size, World, run_world
 
 TURMOIL_SECONDS = 40.0
 GENERAL = (*faults.STORE, *faults.NETWORK, *faults.PROCESSES)
@@ -64,13 +64,13 @@ class ReplicationWorld(World):
 
     profiles = PROFILES
 
-    def __init__(self, seed: int, group: asyncio.TaskGroup) -> None:
+    def __init__(self, seed: int, group: asyncio.TaskGroup, size: Size | None = None) -> None:
         self.data_paths: dict[NodeID, SimulatedDataPath] = {}
         self.replicating: dict[NodeID, ReplicatingHost] = {}
         self.needs_person = False
         self.returned: set[NodeID] = set()
         self.snapshot_turn = asyncio.Lock()
-        super().__init__(seed, TABLE, REAL, group)
+        super().__init__(seed, TABLE, REAL, group, size)
         self.operator = Operator(
             self._new_rng(),
             self.user(),
@@ -202,11 +202,11 @@ class ReplicationWorld(World):
         return [*own] or super()._reasons_not_at_rest()
 
 
-def simulate(seed: int, profile: Sequence[str] = ()) -> History:
+def simulate(seed: int, profile: Sequence[str] = (), size: Size | None = None) -> History:
     """Run one simulation; with a `profile`, use only those faults and requests."""
 
     class ProfiledWorld(ReplicationWorld):
         profiles = (profile,) if profile else PROFILES
 
-    world = run_world(partial(ProfiledWorld, seed))
+    world = run_world(partial(ProfiledWorld, seed, size=size))
     return History(seed, tuple(world.trace), tuple(world.truth.violations), __package__)
