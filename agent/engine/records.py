@@ -172,18 +172,11 @@ class Attempt(StrEnum):
 
 
 class LiveCopy(msgspec.Struct, frozen=True, kw_only=True):
-    """When a layer was copied from a running container, in the file system's nanoseconds.
-
-    Attributes:
-        stop_began: when that container, without further requests, was told to stop.
-        ignored: as in `FileSource`.
-    """
+    """When a layer was copied from a running container, in the file system's nanoseconds."""
 
     container: str
     began: int
     ended: int
-    stop_began: int | None = None
-    ignored: tuple[str, ...] = ()
 
 
 class FirstStart(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

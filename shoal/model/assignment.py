@@ -92,12 +92,10 @@ class FileSource(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     Attributes:
         volumes: the new volumes that get a copy. Without any, the container gets all files.
-        ignored: the paths whose files the service's owner calls expendable.
     """
 
     task: TaskID
     volumes: tuple[str, ...] = ()
-    ignored: tuple[str, ...] = ()
 
 
 class WatchedStart(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -82,18 +82,14 @@ def test_clean_start_after_an_unknown_lock_leaves_the_files_for_the_owner(cluste
     assert [file.read_text() for file in blog.folder.glob(f"web-*{DB}")] == ["posts\n"]
 
 
-def test_state_that_is_saved_at_sigterm_survives_a_start_first_restart(blog):
-    """The program's memory is a file on its tmpfs."""
-    load = f"cp {DB} /scratch/memory || echo empty >/scratch/memory; "
-    save = f"mkdir -p /app/data; cp /scratch/memory {DB}; exit 0"
-    deploy(blog, load, SERVE.replace("exit 0", save))
-    for posts in ("one", "two"):
-        blog.inside(f"echo {posts} >/scratch/memory")
-        blog.shoal("app", "restart")
-        assert blog.inside("cat /scratch/memory") == f"{posts}\n"
-
+def test_changes_during_a_start_first_restart_are_not_lost_silently(blog):
+    """The program starts more slowly than its health check allows."""
+    on_stop = f"echo last >>{DB}; mkdir /pictures; echo new >/pictures/1.jpg; exit 0"
+    deploy(blog, "sleep 4; ", SERVE.replace("exit 0", on_stop))
+    blog.inside(WRITE)
+    said = blog.shoal("app", "restart")
+    assert blog.inside("pidof httpd || true"), f"the only replica does not serve after: {said}"
     (warning,) = eventually(blog.warnings)
-    for action in warning["Actions"][:2]:
-        blog.run("sh", "-c", action["Command"])
-    saved_in_between = {file.read_text() for file in blog.folder.glob(f"web-*{DB}")}
-    assert saved_in_between == {"empty\n", "one\n"}
+    blog.run("sh", "-c", warning["Actions"][0]["Command"])
+    assert [file.read_text() for file in blog.folder.glob(f"web-*{DB}")] == ["posts\nlast\n"]
+    assert blog.inside(f"cat {DB} /pictures/1.jpg") == "posts\nlast\nnew\n"

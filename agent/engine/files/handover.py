@@ -121,18 +121,17 @@ async def remove_pid_files(container: Container, before: float) -> list[str]:
         return await _in_thread(partial(pid_files.remove_pid_files, layer, before))
 
 
-async def catch_up(old: Container, new: Container) -> list[str]:
+async def catch_up(old: Container, new: Container) -> None:
     """Look at what `old`, which has ended, has changed since `new` got a copy of its files.
 
     `new` gets the files that are new, and the changes to those that it does not use. `old`
     keeps its layer after any change, because the program may have read the earlier content.
-    Return the files that `new` has got and that `old` has saved while it stopped.
     """
     async with new.lock, old.lock:
         await old.leftovers.settle()
         copy = new.record.layer.copy
         if copy is None or old.removed or new.removed or old.record.layer.is_gone:
-            return []
+            return
         layer = _layer_of(old)
         find = partial(left_files.changed_after_copy, layer, _layer_of(new), copy)
         if changed := await _in_thread(find):
@@ -145,25 +144,8 @@ async def catch_up(old: Container, new: Container) -> list[str]:
             await uninterrupted(asyncio.to_thread(_discard, old.directory / ROOT))
         elif new.state.running:
             root = new.directory / ROOT / rootfs.MERGED
-            update = partial(late_changes.update_unused, layer, root, changed, copy)
-            unused = await _in_thread(update)
+            await _in_thread(partial(late_changes.update_unused, layer, root, changed, copy))
             await _in_thread(partial(left_files.add_missing, layer, root, changed))
-            return await asyncio.to_thread(late_changes.saved_at_stop, layer, unused, copy)
-    return []
-
-
-async def exchange_files(old: Container, new: Container, paths: Sequence[str]) -> None:
-    """Swap files of two containers that do not run, so that neither content is lost."""
-    async with new.lock, old.lock:
-        await new.leftovers.settle()
-        if not (old.removed or new.removed or old.may_run or new.may_run):
-            await uninterrupted(asyncio.to_thread(_exchange, old, new, paths))
-
-
-def _exchange(old: Container, new: Container, paths: Sequence[str]) -> None:
-    for container in (old, new):
-        rootfs.unmount(container.directory / ROOT)
-    late_changes.exchange_files(_layer_of(old), _layer_of(new), paths)
 
 
 def left_in(containers: Iterable[Container]) -> Iterator[LeftFiles]:

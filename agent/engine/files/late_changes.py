@@ -3,9 +3,6 @@
 The files of one directory may belong together. So they are updated only if the successor has
 changed none of them, and has none of the outdated ones open. A lease proves the latter, and
 makes a program that opens such a file wait until the whole directory is up to date.
-
-What a program saves when it stops, it reads when it starts. So the successor must start again
-with such files, and not with those that it saves in turn.
 """
 
 import errno
@@ -13,7 +10,6 @@ import fcntl
 import os
 import posixpath
 import shutil
-import stat
 import threading
 from collections import defaultdict
 from collections.abc import Iterable
@@ -21,12 +17,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from agent.disk.leases import take_lease
-from agent.disk.renames import exchange
-from agent.engine.files.data_kinds import is_expendable
-from agent.engine.files.layer_files import Entry, copy_content, names_in, opened, status_of
+from agent.engine.files.layer_files import Entry, copy_content, names_in, opened
 from agent.engine.files.left_files import has_content
 from agent.engine.records import LiveCopy
-from shoal.model.formats.paths import is_within
 
 _MAX_FILES, _MAX_BYTES = 100, 64 << 20
 """Of one directory. They bound the descriptors, and the time for which the program waits."""
@@ -35,12 +28,8 @@ _IN_USE = (errno.EAGAIN, errno.ETXTBSY)
 
 def update_unused(
     old: Path, root: Path, paths: Iterable[str], copy: LiveCopy, stop: threading.Event
-) -> list[str]:
-    """Give these files in a running container's root the content that the layer `old` has.
-
-    Return those of the directories that it does not use, also the ones that it lacks.
-    """
-    unused = list[str]()
+) -> None:
+    """Give these files in a running container's root the content that the layer `old` has."""
     directories = defaultdict[str, list[str]](list)
     for path in paths:
         directories[posixpath.dirname(path)].append(path)
@@ -48,33 +37,10 @@ def update_unused(
         if stop.is_set() or len(changed) > _MAX_FILES or _has_changed(root, directory, copy):
             continue
         try:
-            unused += changed if _update(old, root, changed, copy) else ()
+            _update(old, root, changed, copy)
         except OSError as error:
             if error.errno not in _IN_USE:
                 raise
-    return unused
-
-
-def saved_at_stop(old: Path, paths: Iterable[str], copy: LiveCopy) -> list[str]:
-    """Return those of the files that the program has written after it was told to stop."""
-    return [
-        path
-        for path in paths
-        if copy.stop_began is not None and not is_expendable(posixpath.basename(path))
-        if not any(is_within(path, top) for top in copy.ignored)
-        if (status := status_of(old, path)) and status.st_ctime_ns >= copy.stop_began
-    ]
-
-
-def exchange_files(one: Path, other: Path, paths: Iterable[str]) -> None:
-    """Swap the regular files that both layers have. Neither layer may be mounted."""
-    for path in paths:
-        directory, name = posixpath.split(path)
-        files = status_of(one, path), status_of(other, path)
-        if all(status and stat.S_ISREG(status.st_mode) for status in files):
-            with opened(one, directory) as here, opened(other, directory) as there:
-                if here is not None and there is not None:
-                    exchange(f"{here.link}/{name}", f"{there.link}/{name}")
 
 
 def _has_changed(root: Path, directory: str, copy: LiveCopy) -> bool:
@@ -85,7 +51,7 @@ def _has_changed(root: Path, directory: str, copy: LiveCopy) -> bool:
     return False
 
 
-def _update(old: Path, root: Path, paths: Iterable[str], copy: LiveCopy) -> bool:
+def _update(old: Path, root: Path, paths: Iterable[str], copy: LiveCopy) -> None:
     with ExitStack() as held:
         pairs = []
         for path in paths:
@@ -94,15 +60,14 @@ def _update(old: Path, root: Path, paths: Iterable[str], copy: LiveCopy) -> bool
                 pairs.append((late, own))
         size = sum(late.status.st_size for late, _ in pairs)
         if size > _MAX_BYTES or shutil.disk_usage(old).free < 2 * _MAX_BYTES:
-            return False  # a full disk would leave half a file
+            return  # a full disk would leave half a file
         if any(own.status.st_ctime_ns > copy.ended for _, own in pairs):
-            return False
+            return
         leased = [(late, own, _lease(own, held)) for late, own in pairs]
         if any(_version(os.fstat(file)) != _version(own.status) for _, own, file in leased):
-            return False
+            return
         for late, _, file in leased:
             copy_content(late, file, threading.Event())
-    return True
 
 
 def _lease(entry: Entry, held: ExitStack) -> int:

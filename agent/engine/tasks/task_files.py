@@ -12,27 +12,23 @@ program ends before it is ready makes further attempts, while it gets no request
 The second try with the files tells a stale lock from a database that was late. After a failed
 trial the task fails, and the old container has the files for the next task. Recognized data
 gets no trial.
-
-A task that has started with a copy starts again if the old container saves files when it stops.
 """
 
 import asyncio
 import math
 import shutil
-import time
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import timedelta
 
 import structlog
 from msgspec.structs import replace
 
-from agent.disk.change_times import CLOCK_LAG_NS
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.files import handover
 from agent.engine.own_ports import own_ports
-from agent.engine.records import Attempt, LayerHistory, LiveCopy, MountPoint
+from agent.engine.records import Attempt, LayerHistory, MountPoint
 from agent.engine.tasks.earlier_runs import (
     EARLY_SECONDS,
     has_ended_early,
@@ -43,7 +39,6 @@ from agent.engine.tasks.earlier_runs import (
 )
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task_delays import delayed_by
-from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import monotonic
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of
@@ -167,12 +162,6 @@ class TaskFiles:
         if is_final or has_ended_with_host(container):
             await self._engine.data_watch.search_ended(container)
 
-    def note_stopping(self, container: Container) -> None:
-        """Call before a container's stop hooks and signal."""
-        for other, copy in self._copies_of(container):
-            if copy.stop_began is None:
-                other.change_layer(copy=replace(copy, stop_began=time.time_ns() - CLOCK_LAG_NS))
-
     async def note_end(self, container: Container) -> None:
         """Call when a task has ended, whose successor may lack some of its files."""
         ended_at = container.state.finished_at
@@ -180,12 +169,15 @@ class TaskFiles:
             return
         if self._task().is_moving:
             await handover.note_left(container, LeftBecause.MOVED)
-        for other, _ in self._copies_of(container):
+        for other in list(self._engine.registry):
+            layer = other.record.layer
+            if layer.copy is None or layer.copy.container != container.id:
+                continue
             has_overlapped = ended_at - (other.state.finished_at or ended_at) < _OVERLAP
             is_successor = other.state.running or (
                 container.record.stopped_by_hand and has_overlapped
             )
-            if other.record.layer.attempt is Attempt.NONE and is_successor:
+            if layer.attempt is Attempt.NONE and is_successor:
                 await self._catch_up(container, other)
 
     def has_news(self, container: Container) -> bool:
@@ -219,9 +211,6 @@ class TaskFiles:
         self._copy = "", str(new.directory), shutil.disk_usage(new.directory).used
         try:
             await handover.take_files(old, new, history)
-            source, copy = self._task().files_from, new.record.layer.copy
-            if source is not None and source.ignored and copy is not None:
-                new.change_layer(copy=replace(copy, ignored=source.ignored))
         except (ResourceExhausted, OSError) as error:
             if not is_copy:
                 raise
@@ -286,28 +275,10 @@ class TaskFiles:
     async def _catch_up(self, old: Container, new: Container) -> None:
         if handover.may_write(old):
             return
-        saved: list[str] = []
-        with _passing_changes(old):
-            saved = await handover.catch_up(old, new)
-        if saved and new.state.running and not new.task_over:
-            _log.info("container restarts to read saved files", id=new.id, paths=saved[:8])
-            await uninterrupted(self._restart_with(saved, old, new))
-
-    async def _restart_with(self, saved: list[str], old: Container, new: Container) -> None:
-        """The task goes on, as after `docker restart`."""
-        with new.user_restart():
-            await self._engine.lifecycle.stop(new)
-            with _passing_changes(old):
-                await handover.exchange_files(old, new, saved)
-            if not new.task_over:
-                await self._engine.lifecycle.start(new)
-
-    def _copies_of(self, container: Container) -> list[tuple[Container, LiveCopy]]:
-        return [
-            (other, copy)
-            for other in self._engine.registry
-            if (copy := other.record.layer.copy) and copy.container == container.id
-        ]
+        try:
+            await handover.catch_up(old, new)
+        except OSError as error:  # the old container keeps its files
+            _log.warning("late changes not passed on", id=old.id, reason=str(error))
 
     def _source_of(self, container: Container) -> Container | None:
         source = container.record.layer.source
@@ -338,14 +309,6 @@ class TaskFiles:
             for user in users
             if user.service_name == container.service_name
         )
-
-
-@contextmanager
-def _passing_changes(old: Container) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:  # the old container keeps its files
-        _log.warning("late changes not passed on", id=old.id, reason=str(error))
 
 
 def _fits(old: Container, new: Container) -> bool:

@@ -35,7 +35,6 @@ from shoal.model.changes import Event
 from shoal.model.defaults import restart_rule
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Service, Task
-from shoal.model.shoal_labels import ignored_paths
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import AnonymousVolumes
 
@@ -124,9 +123,7 @@ def _file_sources(view: View, tasks: Sequence[Task]) -> dict[TaskID, FileSource]
         source = data.source if data is not None else source
         if source is not None and source.node_id == task.node_id:
             volumes = tuple(mount.source for mount in data.volumes) if data else ()
-            service = view.service(task.service_id)
-            ignored = tuple(ignored_paths(service.spec.labels)) if service else ()
-            sources[task.id] = FileSource(task=source.id, volumes=volumes, ignored=ignored)
+            sources[task.id] = FileSource(task=source.id, volumes=volumes)
     return sources
 
 

@@ -31,11 +31,10 @@ _CAUSES = {
     " full disk, so the new one has started from its image. The node's log has the error",
     LeftBecause.MOVED: "Its task has moved to another node, without these files. Keep them in"
     " a volume",
-    LeftBecause.LATE_CHANGES: "During a start-first restart, two containers had copies of"
-    " these files, and the running one may lack changes that the ended one keeps. If the"
-    " program saves them when it stops, it has started once more to read them, and the ended"
-    " container has what it saved in between. To avoid that, keep them in a volume, or set"
-    " deploy.update_config.order: stop-first",
+    LeftBecause.LATE_CHANGES: "During a start-first restart, the old container changed these"
+    " files after the new one had started with a copy. The new one has got only those that it"
+    " was not using, and may have read their earlier content. To avoid that, keep them in a"
+    " volume, or set deploy.update_config.order: stop-first",
 }
 
 

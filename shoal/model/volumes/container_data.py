@@ -66,9 +66,7 @@ class LeftBecause(StrEnum):
     MOVED = "moved"
     """A reboot, a drain, a failover or rebalancing has moved it to another node."""
     LATE_CHANGES = "late-changes"
-    """The old container changed them after they were copied for a start-first restart.
-    If its successor has started again for that, they are what the successor saved meanwhile.
-    """
+    """The old container changed them after they were copied for a start-first restart."""
 
 
 class LeftFiles(SwarmJSON, frozen=True, kw_only=True):

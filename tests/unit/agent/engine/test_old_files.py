@@ -5,20 +5,16 @@ import errno
 import os
 from contextlib import asynccontextmanager
 from datetime import timedelta
-from functools import partial
 
 import pytest
 from msgspec.structs import replace
 
-from agent.engine.bundle_preparation import ROOT
 from agent.engine.files import layer_files
 from agent.engine.files.handover import left_in
 from agent.engine.health.health_check import Health
 from agent.engine.records import Attempt, LayerHistory
 from agent.engine.tasks.earlier_runs import has_files, history_after
-from agent.engine.tasks.task_files import TaskFiles
 from agent.runtime.oci import conmon
-from agent.runtime.oci.rootfs import MERGED, UPPER
 from agent.runtime.runtime import Exit
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.model.assignment import Assignments, FileSource
@@ -245,53 +241,6 @@ async def test_files_are_found_if_the_last_task_ended_before_it_had_moved_them(t
         task.controller._assignments = lambda: Assignments(tasks={TASK.id: assigned})
         await task.controller.start()
         assert task.starts == [POSTS]
-
-
-@pytest.mark.parametrize("first", [POSTS, {"app/other": "text"}])
-@pytest.mark.parametrize(
-    ("case", "is_read"),
-    [("saved", True), ("earlier", False), ("ignored", False), ("in use", False)],
-)
-async def test_task_with_a_copy_starts_again_with_what_the_old_one_saves_when_it_stops(
-    tmp_path, first, case, is_read
-):
-    async with restart(tmp_path, lambda *_: None, first) as task:
-        old, new = task.old, task.container
-        old.change_state(status="running")
-        source = FileSource(task="old", ignored=("/app",) if case == "ignored" else ())
-        tasks = {
-            TASK.id: replace(TASK, files_from=source),
-            "old": replace(TASK, id="old", desired_state=TaskState.RUNNING),
-        }
-        assignments = partial(Assignments, tasks=tasks)
-        await task.controller_of(TASK, assignments).start()
-        (new.directory / ROOT / MERGED).symlink_to(UPPER)
-        await asyncio.sleep(0.02)  # the clock of files is coarse
-        if case == "in use":
-            write(new, "app/db.json", "own posts")
-        if case == "earlier":
-            write(old, "app/db.json", "all posts")
-            await asyncio.sleep(0.05)
-        kill = task.process.kill
-
-        async def save_and_end(*args):
-            write(new, "app/db.json", "posts in between")
-            await kill(*args)
-
-        task.process.kill = save_and_end
-        ending = TaskFiles(task, lambda: tasks["old"], assignments)
-        ending.note_stopping(old)
-        if case != "earlier":
-            write(old, "app/db.json", "all posts")
-        old.change_state(status="exited")
-
-        await ending.note_end(old)
-
-        late = {"app/db.json": "all posts"}
-        assert task.starts == ([first, first | late] if is_read else [first])
-        assert files(old)["app/db.json"] == ("posts in between" if is_read else "all posts")
-        assert task.left() == [(LeftBecause.LATE_CHANGES, ("/app/db.json",))]
-        assert new.state.running
 
 
 async def test_copy_on_a_full_disk_leaves_the_files_for_the_owner(tmp_path, monkeypatch):
