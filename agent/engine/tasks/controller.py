@@ -19,7 +19,7 @@ from agent.engine.creation.container_create import Extras
 from agent.engine.engine import Engine
 from agent.engine.lifecycle.signal_handling import why_killed
 from agent.engine.own_ports import own_ports
-from agent.engine.records import MountPoint
+from agent.engine.records import Attempt, MountPoint
 from agent.engine.tasks import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.tasks.crashed_tasks import CrashedTask, is_of_earlier_boot
 from agent.engine.tasks.earlier_runs import has_files
@@ -208,7 +208,9 @@ class EngineController:
                 is_over = await ports.is_over(container, addresses, may_start_slowly=is_slow)
                 if is_over and await self._files.has_lasted(container):
                     await first_start.note_ready(self._routed_ports(), ports.accepted)
-                    self._slow_starts.forget(self._task)
+                    # The attempt after a trial needs as much time, or the files get the blame.
+                    if container.record.layer.attempt is not Attempt.TRIAL:
+                        self._slow_starts.forget(self._task)
                     self._lacks_ports = ports.lacks_ports
                     return
                 reason = Why.MIGRATES_BEFORE_PORT(detail=sign).text if sign else ports.reason

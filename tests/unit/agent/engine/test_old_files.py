@@ -126,6 +126,20 @@ async def test_stale_pid_file_is_removed_and_the_rest_is_kept(tmp_path, name, te
         assert (task.starts[1:], task.left()) == ([POSTS], [])
 
 
+async def test_files_get_as_much_time_to_become_healthy_as_the_trial_without_them(tmp_path):
+    def program(*_):
+        slow_starts = task.controller._slow_starts
+        if slow_starts.allowed_seconds(TASK) >= 4:
+            return None
+        slow_starts.failed(TASK, 3)
+        return 1
+
+    async with restart(tmp_path, program) as task:
+        await task.controller.start()
+        assert (task.starts, task.left()) == ([POSTS, {}, POSTS], [])
+        assert not task.controller._slow_starts.allowed_seconds(TASK)
+
+
 async def test_unknown_lock_leads_to_a_clean_start_that_leaves_the_files(tmp_path):
     locked = POSTS | {"app/install.lock": ""}
     async with restart(tmp_path, lambda found, _: 1 if found else None, locked) as task:
