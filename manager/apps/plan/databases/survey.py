@@ -68,11 +68,16 @@ async def survey_databases(
 
 def _as_update(step: ServiceStep, plan: DeployPlan) -> ServiceStep:
     """Treat a new service that takes the files of a removed one as that service, renamed."""
-    for other in plan.services if step.before is None else ():
-        gone = other.before if other.action is Action.REMOVE else None
-        if gone and set(data_mounts(gone.spec).values()).intersection(step.new_storage):
-            return replace(step, before=gone)
-    return step
+    removed = [
+        other
+        for other in plan.services
+        if step.before is None and other.action is Action.REMOVE and other.before
+        if set(data_mounts(other.before.spec).values()).intersection(step.new_storage)
+    ]
+    # A helper, such as one for backups, may have mounted the files too.
+    return (
+        replace(step, before=max(removed, key=step.has_program_of).before) if removed else step
+    )
 
 
 def _needs_check(view: View, target: Target, step: ServiceStep) -> bool:

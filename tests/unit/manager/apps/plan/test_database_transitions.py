@@ -133,6 +133,17 @@ async def test_renamed_database_is_compared_with_the_server_that_had_its_files(s
 
 
 @simulated
+async def test_renamed_database_is_not_compared_with_a_removed_helper(shop):
+    shop.databases.images |= SYSTEMS
+    document = db("pg:bookworm")
+    for helper in ("archive", "tools"):
+        document["services"] |= db("busybox", "/files", key=helper)["services"]
+    await running(shop, document)
+    risks = await shop.risks(db("pg:trixie", key="renamed"), remove_orphans=True)
+    assert "from Debian 12 to Debian 13" in " ".join(risks)
+
+
+@simulated
 async def test_postgres_image_that_cannot_be_read_is_risky_unless_its_tag_tells(shop):
     shop.databases.images |= SYSTEMS
     await running(shop, db("pg:bookworm"))
