@@ -248,12 +248,12 @@ class EngineController:
     async def _check_owners(self, container: Container) -> None:
         """Stop a sidecar if the task whose namespaces it shares has ended."""
         if reason := self._owners.why_gone(container):
-            container.task_over = True
             await self._before_stop(container)
             await self._engine.lifecycle.stop(container)
             raise OwnerEnded(reason)
 
     async def _before_stop(self, container: Container) -> None:
+        container.task_over = True
         await sidecars.stop_sidecars(self._engine.registry, container)
         await lifecycle_hooks.pre_stop(self._engine.execs, self._task, container)
 
@@ -396,7 +396,6 @@ class EngineController:
         """Stop the container. Without `failure`, its exit says why the task has failed."""
         self._failure = failure
         self._count_end(failed=True)
-        container.task_over = True
         await self._before_stop(container)
         await self._crashes.stop(container, failure)
 

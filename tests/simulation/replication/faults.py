@@ -32,7 +32,7 @@ SNAPSHOT = "snapshot"
 OLD_SNAPSHOT = "old snapshot"
 """A host returns to a snapshot from before its last report, beside any other fault."""
 SHUTDOWN = "shutdown"
-"""A host waits for the leader before it goes off. Its agent or the other host may fail first."""
+"""A host waits for the leader, and goes off. Its agent or the other host may fail first."""
 NOTICED_SECONDS = 6.0
 """Long enough for a drop or a promotion."""
 
