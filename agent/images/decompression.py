@@ -29,9 +29,8 @@ _BZIP2 = re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)")
 async def write_decompressed(archive: AsyncIterable[bytes], file: Path, limit: int) -> None:
     """Write a whole archive, decompressed, to a file."""
     with await open_in_thread(lambda: file.open("wb")) as target:
-        writer = SparseWriter(
-            target.fileno(), _CHUNK
-        )  # some archives end in gigabytes of zeros
+        # Some archives end in gigabytes of zeros.
+        writer = SparseWriter(target.fileno(), _CHUNK)
         await decompress(archive, writer.write, limit)
         await uninterrupted(asyncio.to_thread(writer.finish))
 

@@ -13,6 +13,7 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
+from agent.disk.file_ids import file_id
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes.image_content import is_empty
 from agent.volumes.progress import Progress
@@ -113,15 +114,15 @@ class SeededVolume:
         untracked = 0
         for path, source, status, entry in seed.walk():
             target = f"{staged!s}/{path}"
-            if status.st_ino in linked:
-                first, digest = linked[status.st_ino]
+            if file_id(status) in linked:
+                first, digest = linked[file_id(status)]
                 os.link(first, target, follow_symlinks=False)
             else:
                 digest = copy_entry(source, status, target, entry, self._progress)
             if is_directory(entry):
                 directories.append((target, status))
             elif status.st_nlink > 1:
-                linked[status.st_ino] = target, digest
+                linked[file_id(status)] = target, digest
             untracked += not entry.is_tracked
             if untracked <= MAX_UNTRACKED_FILES:
                 files[path] = replace(entry, digest=digest)
