@@ -24,6 +24,7 @@ from agent.engine.engine import Engine
 from agent.engine.tasks.task_images import ImagePuller
 from agent.engine.volume_replacement import (
     Replace,
+    check_no_mounts,
     plain_volume,
     replacement,
     staging_directory,
@@ -89,6 +90,7 @@ class VolumeJobs:
     async def stage(self, job: RestoreJob, report: Report) -> AsyncIterator[Staged]:
         """Restore a snapshot beside its volume; `swap` can use it during the block."""
         self._check(job)
+        check_no_mounts(self._engine, job.volume)
         if job.only_checks:
             yield Staged(id="", postgres_versions=await self._check_snapshot(job))
             return
@@ -123,6 +125,8 @@ class VolumeJobs:
         engine, switch = self._engine, job.switch
         async with self._swapping:  # an earlier leader's swap may still run
             swap = await asyncio.to_thread(Swap, engine, switch)
+        if not swap.is_done:
+            check_no_mounts(engine, switch.volume)
         servers = (
             None if swap.is_done or switch.source else await self._servers(job, swap.files)
         )

@@ -5,8 +5,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
+from shlex import quote
 
-from agent.disk.tree_removal import remove_tree_if_possible
+from agent.disk.tree_removal import mounts_in, remove_tree_if_possible
 from agent.disk.tree_sizes import measure_files
 from agent.engine.container import Container
 from agent.engine.engine import Engine
@@ -16,7 +17,7 @@ from agent.volumes.records import Volume
 from agent.volumes.seeding.record import Seed
 from shoal.common.aio.copy_watch import in_watched_thread, sync_watched, unmeasured
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.services.dockerenv import users_in, with_users
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
@@ -65,6 +66,19 @@ def check_unused(engine: Engine, name: str) -> None:
     if users := running_users(engine, name):
         user = users[0].record.name.lstrip("/")
         raise Conflict(f"container {user} uses volume {name}: stop it first")
+
+
+def check_no_mounts(engine: Engine, name: str) -> None:
+    """Refuse to replace files among which something is mounted: it would leave with them."""
+    try:
+        directory = Path(plain_volume(engine, name).mountpoint).parent
+    except NotFound:  # the replacement creates it
+        return
+    if not engine.volumes.is_replicated(name) and (mounted := mounts_in(directory)):
+        raise FailedPrecondition(
+            f"cannot replace the files of volume {name}: a file system is mounted in it."
+            f" Unmount it first, on the volume's node: umount {quote(str(mounted[-1]))}"
+        )
 
 
 @asynccontextmanager
@@ -129,6 +143,7 @@ async def _replace_directory(
         volume = plain_volume(engine, name)
         if engine.volumes.is_replicated(name):
             raise _converted(name)
+        check_no_mounts(engine, name)
         if check is not None:
             await check()
         check_unused(engine, name)

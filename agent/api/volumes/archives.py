@@ -19,6 +19,7 @@ from agent.disk.tree_sizes import copy_size
 from agent.engine.engine import Engine
 from agent.engine.files.volume_use import check_no_copy
 from agent.engine.volume_replacement import (
+    check_no_mounts,
     check_unused,
     files_to_read,
     plain_volume,
@@ -237,6 +238,7 @@ class VolumeArchiveHandlers:
     async def check_replaceable(self, call: Call) -> None:
         use = await self._use(name := call.text("name"))
         check_unused(self._engine, name)
+        check_no_mounts(self._engine, name)
         if use.has_files and not call.flag("force"):
             raise Conflict(f"volume {name} has files: add --force to replace them")
 
