@@ -28,6 +28,7 @@ from agent.backups.databases.own_files import OWN_FILES
 from agent.backups.databases.postgres import STANDBY_FILES
 from agent.backups.dump_choice import Dump, VolumeUser
 from agent.backups.files import other_files, snapshots
+from agent.backups.files.inner_mounts import LeftOutMounts, left_out_mounts
 from agent.backups.files.listing import list_saved
 from agent.backups.files.snapshots import Summary
 from agent.backups.files.sqlite_copies import SqliteCopies, Walk, copy_databases
@@ -134,7 +135,7 @@ class VolumeBackup:
             content=content,
             size=saved.total_bytes_processed,
             added=saved.data_added,
-            warnings=(*dict.fromkeys(self._doubts), *self._warnings),
+            warnings=(*dict.fromkeys(self._doubts), *dict.fromkeys(self._warnings)),
             doubts=tuple(dict.fromkeys(self._doubts)),
             dump_error=self._dump_error,
             may_repeat=self._may_repeat,
@@ -215,7 +216,8 @@ class VolumeBackup:
             async with staging_directory(self._engine) as directory:
                 await asyncio.to_thread((copy := directory / FILES_DIRECTORY).mkdir)
                 pause = partial(paused, self._engine, self._survey.writers)
-                await WholeCopy(self._files, copy).make(pause)
+                left_out = await self._left_out_mounts()
+                await WholeCopy(self._files, copy, left_out.paths).make(pause)
                 self._report("saving files")
                 return await snapshots.save_files(self._restic, copy, self._tags(content))
         except ResticError:
@@ -223,6 +225,11 @@ class VolumeBackup:
         except (ClusterError, OSError) as error:
             self._doubts[0] = _FILES_FOR_DUMP.format(printable(str(error)))
             return None
+
+    async def _left_out_mounts(self) -> LeftOutMounts:
+        left_out = await asyncio.to_thread(left_out_mounts, self._files)
+        self._warnings += left_out.warnings()
+        return left_out
 
     def _tags(self, content: SnapshotContent) -> dict[str, str]:
         """Return all tags. `instance` gives a new volume of the same name its own history."""
@@ -401,7 +408,10 @@ class VolumeBackup:
             return files
 
         staging = partial(staging_directory, self._engine)
-        read = ConsistentRead(self._files, staging, self._torn_reads, is_saved_otherwise)
+        left_out = await self._left_out_mounts()
+        read = ConsistentRead(
+            self._files, staging, self._torn_reads, is_saved_otherwise, left_out
+        )
         is_member = MEMBER_OF in self._job.tags
         writers = await writers_of(self._engine, self._volume.name, is_member=is_member)
         async with AsyncExitStack() as stack:
@@ -412,8 +422,10 @@ class VolumeBackup:
             self._report("saving files")
             if not self._has_fallen_back:  # else no copy was possible, and there is a doubt
                 await stack.enter_async_context(read.reading(writers, list_snapshot))
+            databases = copies.directory if copies is not None else None
+            view = snapshots.view_of(self._files, "ro", databases, read.instant, left_out.paths)
             saved = await snapshots.save_files(
-                self._restic, self._files, tags(), copies, excluded, at, read.instant
+                self._restic, self._files, tags(), copies, excluded, at, view
             )
         if read.doubt:
             advice = _AGAINST_TORN_MEMBERS if is_member else _AGAINST_TORN_FILES

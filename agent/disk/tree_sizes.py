@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import os
 import stat
+from collections.abc import Iterable
 from pathlib import Path
 from weakref import WeakValueDictionary
 
@@ -87,14 +88,17 @@ def measure_files(directory: Path) -> tuple[int, int]:
     return size, len(inodes)
 
 
-def copy_size(directory: Path) -> CopySize:
+def copy_size(directory: Path, left_out: Iterable[str] = ()) -> CopySize:
     """Return the room for a copy that keeps holes and hard links. The files may be in use."""
     expected, least, files = 0, 0, 0
     linked = set[int]()
+    skipped = {str(directory / path) for path in left_out}
     pending = [str(directory)]
     while pending:
         with contextlib.suppress(OSError), os.scandir(pending.pop()) as entries:
             for entry in entries:
+                if entry.path in skipped:
+                    continue
                 with contextlib.suppress(OSError):  # deleted in the meantime
                     status = entry.stat(follow_symlinks=False)
                     if stat.S_ISDIR(status.st_mode):

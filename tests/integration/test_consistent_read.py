@@ -17,6 +17,7 @@ from agent.backups.consistency.consistent_read import ConsistentRead, Writers
 from agent.backups.consistency.moved_files import SavedFiles
 from agent.backups.consistency.open_files import open_files
 from agent.backups.consistency.torn_reads import TornReads
+from agent.backups.files.inner_mounts import LeftOutMounts
 from agent.backups.files.snapshots import view_of
 from agent.backups.files.volume_walk import files_in
 from agent.disk.tree_removal import temporary_directory
@@ -36,6 +37,7 @@ class App:
             (self.volume / name).parent.mkdir(parents=True, exist_ok=True)
             (self.volume / name).write_text("00000000")
         self.torn_reads = TornReads()
+        self.left_out = LeftOutMounts()
         self.pauses = self.count = 0
         self.is_paused = self.is_copying = False
         self.can_pause = True
@@ -69,7 +71,10 @@ class App:
     async def read(self, meanwhile: Callable[[], object] = lambda: None) -> ConsistentRead:
         """Copy the volume to `saved`, as restic or tar would read it."""
         read = ConsistentRead(
-            self.volume, lambda: temporary_directory(self.volume.parent), self.torn_reads
+            self.volume,
+            lambda: temporary_directory(self.volume.parent),
+            self.torn_reads,
+            left_out=self.left_out,
         )
         writers = Writers(open_files([os.getpid()]), self._pause if self.can_pause else None)
         async with asyncio.TaskGroup() as group:
@@ -78,7 +83,7 @@ class App:
                 await asyncio.sleep(0.03)
                 meanwhile()
                 shutil.rmtree(self.saved, ignore_errors=True)
-                view = view_of(self.volume, "ro", instant=read.instant)
+                view = view_of(self.volume, "ro", None, read.instant, self.left_out.paths)
                 copy = [*view, "/bin/cp", "-a", self.volume, self.saved]
                 self.is_copying = True
                 await asyncio.to_thread(subprocess.run, copy, check=True)

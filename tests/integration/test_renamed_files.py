@@ -288,7 +288,8 @@ async def test_frozen_read_changes_nothing_and_restores_owners_and_modes(store, 
     before, (read, writers) = entries(store.volume), store.consistent_read()
 
     async with read.reading(writers, lambda: pytest.fail("nothing has moved")):
-        saved = await snapshots.save_files(restic, store.volume, {}, instant=read.instant)
+        view = snapshots.view_of(store.volume, "ro", instant=read.instant)
+        saved = await snapshots.save_files(restic, store.volume, {}, view=view)
     (target := tmp_path / "restored").mkdir()
     restored = await snapshots.restore_files(restic, saved.snapshot_id, target)
     assert entries(restored) == entries(store.volume) == before

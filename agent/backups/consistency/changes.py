@@ -11,7 +11,7 @@ import re
 import stat
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
 import msgspec
@@ -64,8 +64,11 @@ class ChangeWatch:
         began_ns: no later change has an earlier ctime.
     """
 
-    def __init__(self, volume: Path, skips: Skip, stop: threading.Event) -> None:
+    def __init__(
+        self, volume: Path, skips: Skip, stop: threading.Event, left_out: Collection[str] = ()
+    ) -> None:
         self._volume = volume
+        self._left_out = left_out
         self._skips = skips
         self._stop = stop
         self._watched: dict[int, _Watched] = {}
@@ -139,7 +142,7 @@ class ChangeWatch:
         )
 
     def _files(self) -> Iterator[tuple[str, os.stat_result]]:
-        for path, status in files_in(self._volume):
+        for path, status in files_in(self._volume, self._left_out):
             if self._stop.is_set():
                 raise Stopped
             yield path, status

@@ -24,6 +24,7 @@ from agent.backups.consistency.moved_files import MovedFiles, SavedFiles
 from agent.backups.consistency.open_files import OpenFiles
 from agent.backups.consistency.partial_copy import PartialCopy
 from agent.backups.consistency.torn_reads import TornRead, TornReads
+from agent.backups.files.inner_mounts import LeftOutMounts
 from agent.backups.files.volume_walk import Visit
 from agent.disk.file_ids import file_id
 from shoal.common.aio.copy_watch import in_watched_thread
@@ -41,6 +42,7 @@ _OBSERVED_AFTER_SECONDS, _STILL_CHANGING_NS = 1.0, 5 * 10**9
 _MAX_REMEMBERED = 2000
 _SMALL_BYTES, _MAX_SMALL_BYTES = 16 << 20, 256 << 20
 """A quiet file that may change next is copied as a precaution, within these bounds."""
+_NO_MOUNTS = LeftOutMounts()
 ListSaved = Callable[[], Awaitable[SavedFiles]]
 """Returns what a read has saved. It is called only if a file may have been renamed."""
 
@@ -73,13 +75,14 @@ class ConsistentRead:
         staging: Callable[[], AbstractAsyncContextManager[Path]],
         torn_reads: TornReads,
         skips: Skip = lambda _: False,
+        left_out: LeftOutMounts = _NO_MOUNTS,
     ) -> None:
         self._volume = volume
         self._staging = staging
         self._torn_reads = torn_reads
-        self._skips = skips
+        self._skips: Skip = lambda path: skips(path) or left_out.contains(path)
         self._stop = threading.Event()
-        self._watch = ChangeWatch(volume, skips, self._stop)
+        self._watch = ChangeWatch(volume, skips, self._stop, left_out.paths)
         self._since_ns = self._watch.began_ns
         self._earlier = torn_reads.take(volume) or TornRead(
             "", 0, self._since_ns, frozenset(), 0

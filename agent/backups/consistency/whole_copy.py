@@ -2,6 +2,7 @@
 
 import os
 import stat
+from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
@@ -30,22 +31,25 @@ _MAX_FILES = 500_000
 
 
 class WholeCopy:
-    """A `Copy` of `volume` in the empty directory `target`."""
+    """A `Copy` of `volume` in the empty directory `target`, without the mounts `left_out`."""
 
-    def __init__(self, volume: Path, target: Path) -> None:
+    def __init__(self, volume: Path, target: Path, left_out: Sequence[str] = ()) -> None:
         self._volume = volume
         self._target = target
+        self._left_out = left_out
         self._settled = set[int]()
         self._rank = Rank.BACKGROUND
 
     async def make(self, pause: Pause) -> None:
         """Copy the files, or raise."""
-        size = await in_watched_thread(copy_size, self._volume)
+        size = await in_watched_thread(copy_size, self._volume, self._left_out)
         async with guarding_room(self._target, "a copy of the volume", size):
             await copy_instant(self, pause)
 
     async def rehearse(self) -> float:
-        settled = await in_watched_thread(_settled_files, self._volume, self._settled)
+        settled = await in_watched_thread(
+            _settled_files, self._volume, self._left_out, self._settled
+        )
         began = monotonic()
         await self.complete()  # its errors do not count: files may vanish until the pause
         self._settled = settled
@@ -54,7 +58,8 @@ class WholeCopy:
 
     async def complete(self) -> str:
         await in_watched_thread(self._remove_outdated)
-        views = (*view_of(self._volume, "ro"), *view_of(self._target, "rw"))
+        source = view_of(self._volume, "ro", left_out=self._left_out)
+        views = (*source, *view_of(self._target, "rw"))
         async with ranked_program(self._rank) as ranked:
             wrapper = (*ranked.launcher, *views)
             return await copy_files(self._volume, self._target, *_UPDATE, wrapper=wrapper)
@@ -91,10 +96,10 @@ def _stamp_at(path: str, status: os.stat_result) -> int:
     return hash((path, stamp_of(status)))
 
 
-def _settled_files(volume: Path, known: set[int]) -> set[int]:
+def _settled_files(volume: Path, left_out: Sequence[str], known: set[int]) -> set[int]:
     """Return the stamps that a change is certain to alter. `known` is the previous result."""
     settled = set[int]()
-    for path, status in islice(files_in(volume), _MAX_FILES):
+    for path, status in islice(files_in(volume, left_out), _MAX_FILES):
         with suppress(OSError):  # it is copied again, and `cp` reports a lasting error
             if (stamp := _stamp_at(path, status)) in known or _settle(volume, path, status):
                 settled.add(stamp)

@@ -59,16 +59,19 @@ async def save_files(
     copies: SqliteCopies | None = None,
     excluded: Sequence[str] = (),
     at: datetime | None = None,
-    instant: Path | None = None,
+    view: Sequence[str] = (),
 ) -> Summary:
-    """Save a volume's directory, whose files may change or vanish meanwhile. `at` is in UTC."""
+    """Save a volume's directory, whose files may change or vanish meanwhile. `at` is in UTC.
+
+    A `view` from `view_of` replaces the default one, so it must show the `copies`.
+    """
     arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
     arguments += (f"--exclude={pattern}" for pattern in excluded)
     if at is not None:
         arguments.append(f"--time={at:%Y-%m-%d %H:%M:%S}")
     if copies is not None:
         arguments.append(f"--exclude-file={copies.excludes}")
-    view = view_of(volume, "ro", copies.directory if copies is not None else None, instant)
+    view = view or view_of(volume, "ro", copies.directory if copies is not None else None)
     found: list[Summary] = []
     errors = ReadErrors(volume)
     try:
@@ -165,7 +168,11 @@ async def restore_files(
 
 
 def view_of(
-    directory: Path, mode: str, copies: Path | None = None, instant: Path | None = None
+    directory: Path,
+    mode: str,
+    copies: Path | None = None,
+    instant: Path | None = None,
+    left_out: Sequence[str] = (),
 ) -> Sequence[str]:
     """Return the words before a command that is to run in a view; see `view_program`."""
     return (
@@ -174,6 +181,7 @@ def view_of(
         str(directory),
         str(copies or "-"),
         str(instant or "-"),
+        *(f"--without={path}" for path in left_out),
     )
 
 

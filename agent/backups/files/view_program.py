@@ -5,6 +5,7 @@ reads it. In the view, the kernel follows no link. With the mode `ro`, the view 
 and each copy that `sqlite_program` has left in COPIES (or `-`) covers its database. With
 `restore`, the command cannot reserve a whole file at once, which would outrun `room_guard`.
 INSTANT (or `-`) is the directory of a finished `PartialCopy`, which the view then shows.
+Each `--without=PATH` before the command removes a mount inside DIRECTORY from the view.
 
 Runs in isolated Python, so it imports only the standard library and its helpers.
 """
@@ -14,7 +15,7 @@ import stat
 import sys
 from contextlib import suppress
 
-from agent.backups.files.safe_mount import enter_view
+from agent.backups.files.safe_mount import enter_view, leave_out
 from agent.disk.file_ids import file_id
 from shoal.common.linux import libc
 
@@ -25,6 +26,9 @@ _GONE = (FileNotFoundError, NotADirectoryError)
 
 def main(mode: str, directory: str, copies: str, instant: str, *command: str) -> None:
     enter_view(directory, is_read_only=mode == "ro")
+    while command[0].startswith("--without="):
+        leave_out(os.path.join(directory, command[0].partition("=")[2]))
+        command = command[1:]
     if instant != "-":
         _show_instant(directory, instant)
     if copies != "-" and any(name.isdigit() for name in os.listdir(copies)):

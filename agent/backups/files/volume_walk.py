@@ -1,7 +1,7 @@
 """Lists the files of a volume that a container may be changing. Blocking."""
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,8 +11,10 @@ Visit = Callable[[str, os.stat_result], None]
 """Gets the path of a regular file in a volume, and its status."""
 
 
-def files_in(volume: Path) -> Iterator[tuple[str, os.stat_result]]:
-    """Yield all entries but directories. Follows no symbolic link."""
+def files_in(
+    volume: Path, left_out: Collection[str] = ()
+) -> Iterator[tuple[str, os.stat_result]]:
+    """Yield all entries but directories. Follows no symbolic link, and skips `left_out`."""
     pending = [""]
     while pending:
         parent = pending.pop()
@@ -23,7 +25,8 @@ def files_in(volume: Path) -> Iterator[tuple[str, os.stat_result]]:
             os.scandir(directory) as entries,
         ):
             for entry in entries:
-                path = prefix + entry.name
+                if (path := prefix + entry.name) in left_out:
+                    continue
                 if entry.is_dir(follow_symlinks=False):
                     pending.append(path)
                     continue
