@@ -21,6 +21,7 @@ from shoal.common.linux.checked_reads import is_damage
 from shoal.common.random_values import new_hex_id
 
 _ROOT = "."
+_STATUSES_PER_STEP = 16
 _OPEN = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME
 
 
@@ -52,7 +53,8 @@ def measure(layer: Path) -> Steps[tuple[int, int, int]]:
                 if stat.S_ISREG(status.st_mode):
                     sizes[status.st_ino] = status.st_size
                 count, changed_at = count + 1, max(changed_at, status.st_ctime_ns)
-                yield
+                if not count % _STATUSES_PER_STEP:
+                    yield
     except OSError as error:
         _raise_unless_damage(error)
     return sum(sizes.values()), count, changed_at
@@ -153,12 +155,12 @@ def _walk(root: int) -> Iterator[tuple[str, os.stat_result]]:
     waiting = [_ROOT]
     while waiting:
         directory = waiting.pop()
-        for name in _names(root, directory):
-            path = f"{directory}/{name}"
-            status = os.stat(path, dir_fd=root, follow_symlinks=False)
-            yield path, status
-            if stat.S_ISDIR(status.st_mode):
-                waiting.append(path)
+        with _opened(directory, root) as opened:
+            for name in sorted(os.listdir(opened)):
+                path, status = f"{directory}/{name}", os.lstat(name, dir_fd=opened)
+                yield path, status
+                if stat.S_ISDIR(status.st_mode):
+                    waiting.append(path)
 
 
 def _names(root: int, directory: str) -> list[str]:

@@ -7,7 +7,6 @@ import posixpath
 import stat
 import sys
 from collections.abc import Generator, Iterable, Sequence
-from operator import attrgetter
 
 from msgspec import Struct
 from msgspec.structs import astuple, replace
@@ -21,11 +20,8 @@ _CHUNK = 1 << 20
 _ENCODING, _ERRORS = sys.getfilesystemencoding(), sys.getfilesystemencodeerrors()
 _OPEN_IN_PLACE = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK
 """A scanned file may have become a symlink or a FIFO."""
-_NO_HEADER = bytes(512)
-"""An entry's share of a chunk, so that a pass without headers yields as often."""
-_FOR_RECIPE = attrgetter(
-    "name", "mode", "uid", "gid", "size", "mtime_ns", "link", "inode", "is_placeholder"
-)
+_ENTRIES_PER_STEP = 2000
+"""A pass that reads no file yields after so many entries, so that it can be cancelled."""
 _FORMAT = 1
 """Increment it when the same entries produce a different archive."""
 MARSHAL_VERSION = 2
@@ -120,9 +116,8 @@ class Archive:
         """Read the files that `hashes` lacks. The chunks only mark the progress."""
         digest, buffer, hashes = hashlib.sha256(), bytearray(), self.hashes
         linked: dict[tuple[int, int] | None, bytes] = {}
-        for entry in self._entries:
+        for count, entry in enumerate(self._entries, 1):
             kind = self._kind(entry)
-            buffer += _NO_HEADER
             if not kind.has_content:
                 content = os.fsencode(entry.link)
             else:
@@ -135,9 +130,8 @@ class Archive:
                     linked[entry.inode] = content
             name = self._name(entry).encode(_ENCODING, _ERRORS)
             digest.update(b"%b\0%b %d\0%b" % (name, kind.in_digest, len(content), content))
-            if len(buffer) >= _CHUNK:
-                yield bytes(buffer)
-                buffer.clear()
+            if not count % _ENTRIES_PER_STEP:
+                yield name
         self.digest = digest.hexdigest()
 
     def layers(self) -> list[Layer]:
@@ -154,7 +148,21 @@ class Archive:
 
     def _layer(self, entries: Sequence[Entry]) -> Layer:
         contents = [self.hashes.get(entry.name) for entry in entries]
-        facts = _FORMAT, astuple(self._ownership), list(map(_FOR_RECIPE, entries)), contents
+        statuses = [
+            (
+                e.name,
+                e.mode,
+                e.uid,
+                e.gid,
+                e.size,
+                e.mtime_ns,
+                e.link,
+                e.inode,
+                e.is_placeholder,
+            )
+            for e in entries
+        ]
+        facts = _FORMAT, astuple(self._ownership), statuses, contents
         recipe = hashlib.sha256(marshal.dumps(facts, MARSHAL_VERSION)).hexdigest()
         return Layer(entries=entries, recipe=recipe)
 
