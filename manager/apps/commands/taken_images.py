@@ -17,7 +17,7 @@ from manager.apps.history.version_notes import builds_of, note_of
 from manager.apps.intents.kinds import TakenImages
 from manager.apps.render.platform_notices import platform_refusal
 from manager.cluster_objects.operations import ClusterOperations
-from manager.orchestration.updates.rolled_back_images import rolled_back_images, tag_of
+from manager.orchestration.updates.rolled_back_images import rolled_back_images
 from manager.state.mixed_versions import require_managers_of
 from manager.state.view import View, is_review_app
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
@@ -30,7 +30,7 @@ from shoal.model.apps.version_ledger import SUCCEEDED, Attempt
 from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, PermissionDenied
-from shoal.model.formats.image_reference import digest_in, parse_reference
+from shoal.model.formats.image_reference import digest_in, parse_reference, without_digest
 from shoal.model.formats.wording import first_names
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
@@ -135,7 +135,7 @@ def with_taken_notices(view: View, app: AppSpec, taken: TakenImages) -> AppSpec:
 def _lines(specs: list[ServiceSpec], taken: TakenImages) -> Iterator[str]:
     for spec in specs:
         key, image = short_name(spec), image_of(spec)
-        tested = taken.digests.get(tag_of(image))
+        tested = taken.digests.get(without_digest(image))
         if tested is None:
             yield f"service {key} gets {image} as in any deploy, not from {taken.source.app}"
         elif tested == digest_in(image_of(spec)):

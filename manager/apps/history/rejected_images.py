@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterable, Mapping
 from manager.orchestration.updates.journal_entries import entries_of
 from manager.orchestration.updates.rolled_back_images import (
     rolled_back_images,
-    tag_of,
     written_images,
 )
 from manager.state.view import View
@@ -17,6 +16,7 @@ from shoal.model.apps.updates import ScheduledUpdates
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why, parse_cause
@@ -110,7 +110,9 @@ def _of_service(
         if tried is not None and image_of(tried) != present:
             rejected[image_of(tried)] = True
     of_tag = sorted(
-        image for image in rolled_back if tag_of(image) == tag_of(present) and image != present
+        image
+        for image in rolled_back
+        if without_digest(image) == without_digest(present) and image != present
     )
     failed = [image for image in rejected if rejected[image] and image not in of_tag]
     return (*failed[-_KEPT:], *of_tag)

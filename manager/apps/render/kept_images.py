@@ -4,11 +4,12 @@ from collections.abc import Collection, Iterator
 
 from manager.apps.compose.app_spec import AppService
 from manager.apps.history.removed_images import removed_images
-from manager.orchestration.updates.rolled_back_images import rolled_back_images, tag_of
+from manager.orchestration.updates.rolled_back_images import rolled_back_images
 from manager.state.view import View
 from shoal.model.apps.updates import update_command
 from shoal.model.apps.versions import AppVersion, VersionState, short_name
 from shoal.model.defaults import image_of
+from shoal.model.formats.image_reference import without_digest
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 
@@ -44,13 +45,13 @@ class KeptImages:
         others = [*sorted(self._running.values()), *self._deployed_images(service.spec)]
         others.sort(key=self._rolled_back.__contains__)
         for image in () if service.spec.name in self._asked_for else (own, *others):
-            if image != resolved and image.startswith(f"{tag_of(resolved)}@"):
+            if image != resolved and image.startswith(f"{without_digest(resolved)}@"):
                 which = "running" if image in self._running.values() else "last deployed"
                 self._kept.setdefault((resolved, which), []).append(service)
                 return image
         self._taken.append(
-            f"service {short_name(service.spec)} gets the image of {tag_of(resolved)} that was"
-            " rolled back before"
+            f"service {short_name(service.spec)} gets the image of {without_digest(resolved)}"
+            " that was rolled back before"
         )
         return resolved
 
@@ -60,7 +61,7 @@ class KeptImages:
         Services with one tag share its image, as they share a host's under Compose. A service
         whose file had a digest until now is meant to get the tag's present image.
         """
-        spec, tag = service.spec, tag_of(resolved)
+        spec, tag = service.spec, without_digest(resolved)
         if spec.name in self._asked_for or spec.name in self._with_digest:
             return None
         others = sorted(self._running.values(), key=lambda image: (image != resolved, image))
@@ -91,6 +92,6 @@ class KeptImages:
             if all(service.pull_policy != "never" for service in services):
                 way = f"run `{update_command(self._app, keys)}`, or {way}"
             yield (
-                f"{who} the {which} image, because {tag_of(image)} points to an image that was"
-                f" rolled back. To take that image, {way}"
+                f"{who} the {which} image, because {without_digest(image)} points to an image"
+                f" that was rolled back. To take that image, {way}"
             )

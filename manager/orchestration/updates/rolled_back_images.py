@@ -27,11 +27,6 @@ from shoal.model.objects import Service
 KEPT_PER_TAG = 10
 
 
-def tag_of(image: str) -> str:
-    """Return an image's name without its digest."""
-    return without_digest(image)
-
-
 def rolled_back_images(view: View, app: str) -> dict[str, int]:
     """Return the pinned images, each with the app's version at its last rollback."""
     record, services = view.keyed(RolledBackImages, app), view.services_of_app(app)
@@ -48,7 +43,7 @@ def rolled_back_images(view: View, app: str) -> dict[str, int]:
         if "@" in image
         if not any(later.number > number and _accepts(later, image) for later in versions)
     }
-    return dict(_newest(found, map(tag_of, used)))
+    return dict(_newest(found, map(without_digest, used)))
 
 
 def rejecting(view: View, app: str, images: Iterable[str]) -> tuple[Change, ...]:
@@ -75,7 +70,7 @@ def has_returned_to_deployed_image(view: View, service: Service) -> bool:
     return (
         first is not None
         and not _is_edit(view, service, first)
-        and tag_of(present) in map(tag_of, _of_journal(view, service))
+        and without_digest(present) in map(without_digest, _of_journal(view, service))
     )
 
 
@@ -133,7 +128,9 @@ def _is_edit(view: View, service: Service, entry: SpecEntry) -> bool:
 
 def _accepts(version: AppVersion, image: str) -> bool:
     """Whether the version has worked with this image in all services that have its tag."""
-    of_tag = {other for other in _images(version) if tag_of(other) == tag_of(image)}
+    of_tag = {
+        other for other in _images(version) if without_digest(other) == without_digest(image)
+    }
     return version.state is VersionState.DEPLOYED and of_tag == {image}
 
 
@@ -144,6 +141,6 @@ def _images(version: AppVersion) -> set[str]:
 def _newest(images: Mapping[str, int], tags: Iterable[str]) -> Iterator[tuple[str, int]]:
     room = Counter(dict.fromkeys(tags, KEPT_PER_TAG))
     for image, number in sorted(images.items(), key=itemgetter(1, 0), reverse=True):
-        if room[tag_of(image)]:
-            room[tag_of(image)] -= 1
+        if room[without_digest(image)]:
+            room[without_digest(image)] -= 1
             yield image, number
