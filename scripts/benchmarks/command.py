@@ -18,6 +18,7 @@ from scripts.benchmarks import (
     deploy,
     dns,
     endpoints,
+    features,
     floating_ip,
     git,
     hosts,
@@ -120,6 +121,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "failover": lambda arguments: failover.failover(
         arguments.parts, arguments.rounds, _others(arguments)
     ),
+    "features": lambda arguments: features.features(arguments.parts, arguments.rounds),
     "loss": lambda arguments: loss.packet_loss(arguments.percent, arguments.seconds),
     "dns": lambda arguments: dns.dns_records(arguments.rounds),
     "everyday": lambda arguments: everyday.everyday(

@@ -9,6 +9,7 @@ from scripts.benchmarks import (
     api,
     backups,
     build,
+    features,
     floating_ip,
     hosts,
     idle,
@@ -90,6 +91,7 @@ def build_parser() -> argparse.ArgumentParser:
         ("dashboard", _add_dashboard_flags),
         ("deploy", _add_deploy_flags),
         ("everyday", _add_everyday_flags),
+        ("features", _add_features_flags),
         ("floating-ip", _add_floating_ip_flags),
         ("git", _add_git_flags),
         ("ingress", _add_ingress_flags),
@@ -135,6 +137,12 @@ def _add_cost_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--parts", nargs="+", choices=cost.PARTS, default=list(cost.PARTS))
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
     _add_comparison_flags(parser)
+
+
+def _add_features_flags(parser: argparse.ArgumentParser) -> None:
+    parts = list(features.PARTS)
+    parser.add_argument("--parts", nargs="+", choices=parts, default=parts)
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
 
 
 def _add_everyday_flags(parser: argparse.ArgumentParser) -> None:
