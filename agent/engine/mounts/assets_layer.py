@@ -29,11 +29,14 @@ LIMITS = Limits()
 
 
 class _Lacking(NamedTuple):
-    """A file of an earlier release. `parents` are the models for its directories."""
+    """The files that an earlier release adds to a directory, by their paths in the layer.
 
-    path: PurePosixPath
-    source: Path
-    parents: tuple[Path, ...]
+    `way` has the model for that directory and for each above it, from the top down. The paths
+    are strings, because `pathlib` takes several times as long as the links themselves.
+    """
+
+    way: dict[str, Path]
+    files: dict[str, Path]
 
 
 def assets_layer_of(container: Container, overlay: str) -> Path:
@@ -61,15 +64,16 @@ def make_assets_layer(
     `earlier` are the parts of that folder in other releases, newest first. Returns whether all
     files were within the limits. The layer appears whole or not at all.
     """
-    top = PurePosixPath(folder.lstrip("/"))
-    way = reversed((top, *top.parents)[:-1])
-    parents = tuple(directory_in(layers, str(path))[0] for path in way)
+    top, way = "", {}
+    for name in PurePosixPath(folder.lstrip("/")).parts:
+        top += f"/{name}"
+        way[top] = directory_in(layers, top)[0]
     own = directory_in(layers, folder)
     staged = layer.with_suffix(".new")
     remove_path(staged)
     staged.mkdir(parents=True)
     try:
-        is_complete = _fill(staged, _lacking(top, parents, own, earlier), limits)
+        is_complete = _fill(staged, _lacking(top, way, own, earlier), limits)
         staged.rename(layer)
     finally:
         remove_path(staged)
@@ -77,28 +81,26 @@ def make_assets_layer(
 
 
 def _lacking(
-    top: PurePosixPath,
-    top_parents: tuple[Path, ...],
-    own: Sequence[Path],
-    earlier: Sequence[Sequence[Path]],
-) -> Iterator[_Lacking | None]:
-    """Yield the regular files that `own` lacks, and None for each directory that was read."""
+    top: str, top_way: dict[str, Path], own: Sequence[Path], earlier: Sequence[Sequence[Path]]
+) -> Iterator[_Lacking]:
+    """Yield the regular files that `own` lacks, for each directory of each release."""
     for release in earlier:
-        waiting = [(top, top_parents, own, release)]
+        waiting = [(top, top_way, own, release)]
         while waiting:
-            path, parents, new_parts, old_parts = waiting.pop()
+            path, way, new_parts, old_parts = waiting.pop()
             new, old = listing(new_parts), listing(old_parts)
-            yield None
+            files = {}
             for name, source in sorted(old.files.items()):
                 # A server would prefer an old `app.js.gz` to the new `app.js`.
                 is_variant = name.rpartition(".")[0] in new.files
                 if _is_public(name) and not new.has(name) and not is_variant:
-                    yield _Lacking(path / name, source, parents)
+                    files[f"{path}/{name}"] = source
+            yield _Lacking(way, files)
             for name, parts in sorted(old.directories.items()):
                 present = new.directories.get(name, [])
                 if _is_public(name) and (present or not new.has(name)):
-                    model = (present or parts)[0]
-                    waiting.append((path / name, (*parents, model), present, parts))
+                    child, model = f"{path}/{name}", (present or parts)[0]
+                    waiting.append((child, way | {child: model}, present, parts))
 
 
 def _is_public(name: str) -> bool:
@@ -106,43 +108,41 @@ def _is_public(name: str) -> bool:
     return not name.startswith(".")
 
 
-def _fill(layer: Path, files: Iterator[_Lacking | None], limits: Limits) -> bool:
+def _fill(layer: Path, lacking: Iterator[_Lacking], limits: Limits) -> bool:
     entries = size = 0
-    directories: set[PurePosixPath] = set()
-    linked: set[PurePosixPath] = set()
-    for file in files:
-        if file is not None and _is_taken(file.path, linked, directories):
-            continue
+    directories: set[str] = set()
+    linked: set[str] = set()
+    for way, files in lacking:
         entries += 1
-        size += file.source.lstat().st_size if file is not None else 0
-        if entries > limits.entries or size > limits.size:
+        if entries > limits.entries:
             return False
-        if file is not None:
-            for path, model in zip(reversed(file.path.parents[:-1]), file.parents, strict=True):
-                if path not in directories:
-                    (layer / path).mkdir()
-                    _copy_owner_and_mode(model, layer / path)
-                    directories.add(path)
-            _link(file.source, layer / file.path)
-            linked.add(file.path)
+        if not linked.isdisjoint(way):  # a newer release has a file in a directory's place
+            continue
+        for path, source in files.items():
+            if path in linked or path in directories:
+                continue
+            entries += 1
+            size += source.lstat().st_size
+            if entries > limits.entries or size > limits.size:
+                return False
+            for directory, model in way.items():
+                if directory not in directories:
+                    (made := Path(f"{layer}{directory}")).mkdir()
+                    _copy_owner_and_mode(model, made)
+                    directories.add(directory)
+            _link(source, f"{layer}{path}")
+            linked.add(path)
     return True
 
 
-def _is_taken(
-    path: PurePosixPath, files: set[PurePosixPath], directories: set[PurePosixPath]
-) -> bool:
-    """Whether a newer release has given the layer this name, or a file on the way to it."""
-    return path in directories or not files.isdisjoint((path, *path.parents))
-
-
-def _link(source: Path, target: Path) -> None:
+def _link(source: Path, target: str) -> None:
     try:
         os.link(source, target, follow_symlinks=False)
     except OSError as error:
         if error.errno not in (errno.EXDEV, errno.EMLINK):
             raise
         shutil.copy2(source, target, follow_symlinks=False)
-        _copy_owner_and_mode(source, target)
+        _copy_owner_and_mode(source, Path(target))
 
 
 def _copy_owner_and_mode(source: Path, target: Path) -> None:
