@@ -57,4 +57,4 @@ def test_shown_test_passes_with_the_shown_diff(monkeypatch):
 def test_table_names_existing_members_of_the_app_cluster():
     source = (ROOT / "tests/unit/manager/apps/app_cluster.py").read_text()
     for name in set(re.findall(r"\bshop\.(\w+)", PAGE)):
-        assert re.search(rf"def {name}\(|self\.{name}\b", source), name
+        assert re.search(rf"def {name}[(\[]|self\.{name}\b", source), name

@@ -106,7 +106,9 @@ async def app_is_restored_while_a_replaced_run_is_unattended(owner: Owner) -> No
     await asyncio.sleep(6)
     owner.meanwhile(owner.suffer("crashed daemons", "n2", 90))
     await asyncio.sleep(20)
-    assert (await owner.stop()).exit_code == 0
+    stop = await owner.stop()
+    assert stop.exit_code == 1
+    assert stop.says("job may still run on n2")
     assert (await owner.restore("--no-backup")).says("shop_job may go on running on n2")
 
 
